@@ -56,6 +56,12 @@ func call[R any](ctx context.Context, c *Client, again retryPolicy, f request[R]
 // callNow sends a request with failover and retries, like the function call. Unlike call, it does
 // not first wait behind other calls that a rate limit has delayed.
 func callNow[R any](ctx context.Context, c *Client, again retryPolicy, f request[R]) (R, error) {
+	return callEach(ctx, c, again, func(ctx context.Context, e *endpoint) (R, bool, error) { return attempt(ctx, c, e, again, f) })
+}
+
+// callEach calls try for one endpoint after another, until the call has a result. try reports
+// whether the server may have received its request.
+func callEach[R any](ctx context.Context, c *Client, again retryPolicy, try func(context.Context, *endpoint) (R, bool, error)) (R, error) {
 	started := time.Now()
 	if _, ok := ctx.Deadline(); !ok {
 		timeout := &timeoutContext{parent: ctx, deadline: started.Add(c.cfg.Timeout)}
@@ -70,11 +76,12 @@ func callNow[R any](ctx context.Context, c *Client, again retryPolicy, f request
 	for rounds := 0; ; rounds++ {
 		var last error
 		for e := range c.round(ctx) {
-			res, sent, err := attempt(ctx, c, e, again, f)
+			res, sent, err := try(ctx, e)
 			for err != nil && c.waitForRoom(ctx, err, &pause) {
-				res, sent, err = attempt(ctx, c, e, again, f)
+				res, sent, err = try(ctx, e)
 			}
 			if err == nil {
+				c.budget.recordResponse(started)
 				return res, nil
 			}
 			if sent {
@@ -191,7 +198,7 @@ func callOnce[R any](ctx context.Context, e *endpoint, f request[R]) (res R, sen
 	e.callsInProgress.Add(1)
 	res, err = f(ctx, e.conn.Load(), grpc.Peer(&p))
 	e.callsInProgress.Add(-1)
-	e.answeredCalls.Add(1)
+	e.endedCalls.Add(1)
 	sent = p.Addr != nil
 	if sent {
 		e.notSentReason.Store(nil)

@@ -13,6 +13,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/tls"
@@ -60,16 +61,20 @@ type Config struct {
 	// Timeout is the time limit of a call with all its retries, if the context of the
 	// call has no deadline; default 10 s. It does not apply to watches.
 	Timeout time.Duration
-	// DialTimeout is the time limit of one attempt to connect; default 2 s.
+	// DialTimeout is the time limit of one attempt to connect. By default, a member has 2 s to
+	// accept the connection, and 10 s to complete the handshake.
 	DialTimeout time.Duration
 	// ConnectTimeout is the time limit of a call while no endpoint accepts a connection. The
 	// default is the value of Timeout. The client tries each endpoint at least once.
 	ConnectTimeout time.Duration
 	// Stall is the time without any response from an endpoint after which the client checks the
-	// health of the endpoint; default 1 s. If the endpoint does not respond within twice this time,
-	// the client closes the connection. If the deadline of a call is near, the client checks
-	// earlier. The call can then move to another endpoint in two cases. Either only the other
-	// endpoint has a connection, or only the other endpoint has a quorum.
+	// health of the endpoint; default 1 s. If the connection then delivers no data for twice this
+	// time, the client closes it. If the deadline of a call is near, the client checks earlier. The
+	// call can then move to another endpoint in two cases. Either only the other endpoint has a
+	// connection, or only the other endpoint has a quorum.
+	//
+	// All such work has a budget, so that a slow cluster does not get more requests. If it is used
+	// up, the next check can be late by five times Stall, or more while renewals are slow too.
 	Stall time.Duration
 	// Backoff is the pause after all endpoints have failed. It doubles after each further failure
 	// of all endpoints, up to MaxBackoff. Half of each pause is random. The defaults are 20 ms and
@@ -107,6 +112,8 @@ type Config struct {
 
 	// loaded is the content of the file when [LoadProfile] read it, or nil.
 	loaded *profile.Profile
+	// handshakeTimeout is the time limit of an attempt to connect, including its handshake.
+	handshakeTimeout time.Duration
 }
 
 func (c Config) withDefaults() Config {
@@ -116,6 +123,7 @@ func (c Config) withDefaults() Config {
 		}
 	}
 	set(&c.Timeout, 10*time.Second)
+	c.handshakeTimeout = cmp.Or(c.DialTimeout, 10*time.Second)
 	set(&c.DialTimeout, 2*time.Second)
 	set(&c.Stall, time.Second)
 	set(&c.Backoff, 20*time.Millisecond)
@@ -205,11 +213,16 @@ type Client struct {
 	stop    context.CancelFunc
 
 	// Safe for concurrent use.
-	all     atomic.Pointer[[]*endpoint] // see endpoints
-	current atomic.Pointer[endpoint]    // the endpoint in use
-	server  atomic.Int32                // serverKind
-	ids     requestIDs
-	running sync.WaitGroup
+	all         atomic.Pointer[[]*endpoint] // see endpoints
+	current     atomic.Pointer[endpoint]    // the endpoint in use
+	server      atomic.Int32                // serverKind
+	ids         requestIDs
+	running     sync.WaitGroup
+	budget      *budget
+	watchTurns  watchTurns
+	lastRenewal atomic.Pointer[renewal]
+	// reportTimedOut is true if the last report got no response, which has cost its connection.
+	reportTimedOut atomic.Bool
 	// acceptsExpires is true if the last response has said that all members accept [kv.Op.Expires].
 	acceptsExpires atomic.Bool
 
@@ -226,7 +239,7 @@ func New(cfg Config) (_ *Client, err error) {
 	if len(cfg.Endpoints) == 0 {
 		return nil, kv.Errorf(kv.InvalidArgument, "client: no endpoints; set at least one host:port")
 	}
-	c := &Client{cfg: cfg}
+	c := &Client{cfg: cfg, budget: newBudget(cfg.Stall)}
 	c.all.Store(new([]*endpoint))
 	c.ctx, c.stop = context.WithCancel(context.Background())
 	c.ids.random = func() (id [16]byte) {

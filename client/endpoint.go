@@ -53,23 +53,31 @@ type endpoint struct {
 
 	// The method watchStalls uses these counters to detect an endpoint that does not respond.
 	callsInProgress atomic.Int64
-	answeredCalls   atomic.Uint64
+	endedCalls      atomic.Uint64
+	reads           atomic.Uint64 // of gRPC's connection
 	// These fields hold the state of the endpoint at the previous check for stalled calls. Only
 	// [Client.watchStalls] uses them.
-	wasWaiting  bool
-	seenAnswers uint64
+	wasWaiting bool
+	seenEnded  uint64
+	seenReads  uint64
+
+	overtaken atomic.Pointer[chan struct{}] // see nextOvertaking
+	openCopy  atomic.Pointer[renewal]       // the renewal whose copy waits here, or nil
 
 	// dialError is the error of the last attempt to connect, or nil. notSentReason is
 	// the reason why the last call was not sent, or nil if it was sent.
 	dialError     atomic.Pointer[error]
 	notSentReason atomic.Pointer[kv.Error]
+	// hasSocket is true if the last attempt of gRPC to connect has reached its handshake.
+	hasSocket atomic.Bool
 	// handshakeError is the result of the last handshake.
 	handshakeError atomic.Pointer[error]
 
-	// mu guards closed, and the replacement of conn.
-	mu     sync.Mutex
-	closed bool
-	conn   atomic.Pointer[connection]
+	// mu guards closed and comparison, and the replacement of conn.
+	mu         sync.Mutex
+	closed     bool
+	comparison *comparison // the last one, or nil
+	conn       atomic.Pointer[connection]
 }
 
 // These are the HTTP/2 flow-control window sizes, in bytes. Fixed sizes turn off gRPC's automatic
@@ -86,9 +94,10 @@ func newEndpoint(address string, cfg *Config, session *session) (*endpoint, erro
 		return nil, err
 	}
 	e := &endpoint{address: address, target: target, session: session, author: authorHeaders(cfg.Author)}
+	e.overtaken.Store(new(make(chan struct{})))
 	_, secure := security.(tlsCredentials)
 	e.http = e.newHTTPEndpoint(cfg, secure)
-	security = recordingTransport{TransportCredentials: security, result: &e.handshakeError}
+	security = recordingTransport{TransportCredentials: security, endpoint: e}
 	check := clusterCheck{endpoint: e, want: cfg.ClusterID}
 	if check.want != 0 {
 		security = checkedTransport{TransportCredentials: security}
@@ -98,7 +107,12 @@ func newEndpoint(address string, cfg *Config, session *session) (*endpoint, erro
 		opts := []grpc.DialOption{
 			grpc.WithTransportCredentials(security),
 			grpc.WithPerRPCCredentials(e.author),
-			grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return e.connect(ctx, 0) }),
+			grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
+				e.hasSocket.Store(false)
+				socket, err := e.connect(ctx, cfg.DialTimeout)
+				e.hasSocket.Store(err == nil)
+				return socket, err
+			}),
 			grpc.WithNoProxy(),
 			grpc.WithDisableServiceConfig(),
 			grpc.WithStaticStreamWindowSize(streamWindow),
@@ -106,7 +120,7 @@ func newEndpoint(address string, cfg *Config, session *session) (*endpoint, erro
 			grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32), grpc.MaxCallSendMsgSize(math.MaxInt32)),
 			grpc.WithConnectParams(grpc.ConnectParams{
 				Backoff:           backoff.Config{BaseDelay: cfg.Backoff, Multiplier: 2, Jitter: 0.5, MaxDelay: cfg.MaxBackoff},
-				MinConnectTimeout: cfg.DialTimeout,
+				MinConnectTimeout: cfg.handshakeTimeout,
 			}),
 			// These pings detect that the connection of a watch is lost. For other calls, the
 			// method watchStalls detects a lost connection earlier.
@@ -221,6 +235,9 @@ func (e *endpoint) notSent(err error) error {
 		if op, ok := errors.AsType[*net.OpError](*refused); ok {
 			why = op.Err.Error() // without the address, which is added below
 		}
+	case errors.Is(err, kv.ErrTimeout) && e.hasSocket.Load() && e.isConnecting():
+		why = "no handshake before the timeout"
+		reason = ErrNoHandshake
 	case errors.Is(err, kv.ErrTimeout):
 		if before := e.notSentReason.Load(); before != nil { // a more specific reason from an earlier try
 			return before

@@ -7,10 +7,8 @@ import (
 	"slices"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/connectivity"
 
-	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -70,31 +68,16 @@ func (c *Client) awaitAddress(ctx context.Context, e *endpoint) {
 	}
 }
 
-// patience returns how long a call waits for a response before it considers other endpoints:
-// [Config.Stall], but at most a quarter of the time until the deadline of ctx.
-func (c *Client) patience(ctx context.Context) time.Duration {
-	if deadline, ok := ctx.Deadline(); ok {
-		return min(c.cfg.Stall, time.Until(deadline)/4)
-	}
-	return c.cfg.Stall
-}
-
 var errAbandoned = errors.New("another endpoint works")
 
-// attempt sends a request to one endpoint. If that endpoint hangs, attempt switches the client to a
-// working one.
+// attempt sends a request to one endpoint, and gives up if another endpoint overtakes that one.
 func attempt[R any](ctx context.Context, c *Client, e *endpoint, again retryPolicy, f request[R]) (res R, sent bool, err error) {
 	if len(c.endpoints()) == 1 || e.conn.Load().stream.Load() != nil { // calls that share a stream are too frequent for a timer each
-		return callEndpoint(ctx, e, f)
+		return callWhenConnected(ctx, c, e, f)
 	}
 	limited, abandon := context.WithCancelCause(ctx)
 	defer abandon(nil)
-	timer := time.AfterFunc(c.patience(ctx), func() {
-		other := c.betterThan(limited, e)
-		if other == nil {
-			return
-		}
-		c.current.CompareAndSwap(e, other)
+	timer := c.afterOvertaking(limited, e, func() {
 		// Cancel the request only if it was not sent yet, or if it is safe to repeat. Otherwise
 		// keep waiting, because only the response tells whether the request was executed.
 		waitsToSend := e.isConnecting() || c.session.isLoggingIn()
@@ -103,7 +86,7 @@ func attempt[R any](ctx context.Context, c *Client, e *endpoint, again retryPoli
 		}
 	})
 	defer timer.Stop()
-	res, sent, err = callEndpoint(limited, e, f)
+	res, sent, err = callWhenConnected(limited, c, e, f)
 	if context.Cause(limited) != errAbandoned {
 		return res, sent, err
 	}
@@ -119,87 +102,28 @@ func attempt[R any](ctx context.Context, c *Client, e *endpoint, again retryPoli
 
 func (e *endpoint) isConnecting() bool { return e.conn.Load().GetState() == connectivity.Connecting }
 
-// preferQuorum leaves the current endpoint if only another one reaches a quorum. A change that
-// cannot be repeated would otherwise wait in a member that is cut off, with an unknown outcome.
-func (c *Client) preferQuorum(ctx context.Context) {
-	if len(c.endpoints()) == 1 {
-		return
+// callWhenConnected is like callEndpoint. But until the client has had a response, it waits only
+// [Config.DialTimeout] for a connection, so that a wrong address is reported early. The handshake
+// continues for later calls.
+func callWhenConnected[R any](ctx context.Context, c *Client, e *endpoint, f request[R]) (res R, sent bool, err error) {
+	isFirstContact := serverKind(c.server.Load()) == unknownServer
+	if isFirstContact && e.conn.Load().outlasts(ctx, c.cfg.DialTimeout) {
+		return res, false, e.notSent(kv.ErrTimeout)
 	}
-	ctx, cancel := context.WithTimeout(ctx, 2*c.patience(ctx))
+	return callEndpoint(ctx, e, f)
+}
+
+// outlasts connects, and reports whether the attempt is still undecided after the limit.
+func (c *connection) outlasts(ctx context.Context, limit time.Duration) bool {
+	limited, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	current := c.current.Load()
-	other := c.betterThan(ctx, current)
-	if other != nil {
-		c.current.CompareAndSwap(current, other)
-	}
-}
-
-// betterThan returns a working endpoint to use instead of e. It returns nil if there is none, or if
-// e itself turns out to work.
-func (c *Client) betterThan(ctx context.Context, e *endpoint) *endpoint {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	// An endpoint normally counts as working if it can reach a quorum. If e is still connecting, it
-	// is enough for an endpoint to be connected and to respond.
-	works := hasQuorum
-	if e.isConnecting() {
-		works = func(ctx context.Context, e *endpoint) bool {
-			conn := e.conn.Load()
-			return responds(ctx, conn, c.cfg.DialTimeout) && conn.GetState() == connectivity.Ready
+	for state := c.GetState(); state == connectivity.Idle || state == connectivity.Connecting; state = c.GetState() {
+		c.Connect()
+		if !c.WaitForStateChange(limited, state) {
+			return ctx.Err() == nil
 		}
 	}
-	limited, stop := context.WithTimeout(ctx, c.patience(ctx))
-	defer stop()
-	if works(limited, e) {
-		return nil
-	}
-	all := c.endpoints()
-	position := slices.Index(all, e)
-	others := slices.Concat(all[position+1:], all[:max(position, 0)])
-	// Each endpoint has a head start on the next one. Otherwise all clients would move to the
-	// member that responds fastest, which is usually the leader.
-	headStart := c.patience(ctx) / time.Duration(2*len(all))
-	found := make(chan *endpoint, len(others))
-	for i, other := range others {
-		go func() {
-			if !retry.Sleep(ctx, time.Duration(i)*headStart) || !works(ctx, other) {
-				other = nil
-			}
-			found <- other
-		}()
-	}
-	for range others {
-		if other := <-found; other != nil {
-			return other
-		}
-	}
-	return nil
-}
-
-// hasQuorum reports whether the member at e can reach a quorum. It tests this with a linearizable
-// read that needs no login. It also returns true if the member rejects the credentials.
-func hasQuorum(ctx context.Context, e *endpoint) bool {
-	_, err := pb.NewAuthClient(e.conn.Load()).AuthStatus(ctx, new(pb.AuthStatusRequest))
-	if err == nil {
-		return true
-	}
-	return ctx.Err() == nil && !resumable(fromStatus(err))
-}
-
-// whileResponsive returns a context for a request to e, which ends if e fails a health check. Only
-// a slow request causes this check, because one change makes a whole fleet send such requests.
-func (c *Client) whileResponsive(ctx context.Context, e *endpoint) (_ context.Context, release func()) {
-	patience := c.patience(ctx)
-	ctx, cancel := context.WithCancel(ctx)
-	timer := time.AfterFunc(patience, func() {
-		if !responds(ctx, e.conn.Load(), patience) {
-			cancel()
-		}
-	})
-	return ctx, func() {
-		timer.Stop()
-		cancel()
-	}
+	return false
 }
 
 // responsiveFirst yields all endpoints, starting at the current endpoint. Endpoints
@@ -213,7 +137,8 @@ func (c *Client) responsiveFirst(ctx context.Context) iter.Seq[*endpoint] {
 		var silent []*endpoint
 		for e := range c.round(ctx) {
 			hasAlternative := len(silent)+1 < len(c.endpoints())
-			if hasAlternative && !responds(ctx, e.conn.Load(), c.patience(ctx)) {
+			isPaid := len(silent) > 0 // one token pays for all health checks of the call
+			if hasAlternative && c.isSilent(ctx, e, isPaid) {
 				silent = append(silent, e)
 				continue
 			}
@@ -227,4 +152,18 @@ func (c *Client) responsiveFirst(ctx context.Context) iter.Seq[*endpoint] {
 			}
 		}
 	}
+}
+
+// isSilent reports whether e leaves a health check unanswered beyond the patience of the call.
+// Unless the search for another endpoint is paid, the check stays open until there is a token.
+func (c *Client) isSilent(ctx context.Context, e *endpoint, isPaid bool) bool {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	timer := time.AfterFunc(c.patience(ctx), func() {
+		if isPaid || c.budget.await(ctx) {
+			cancel()
+		}
+	})
+	defer timer.Stop()
+	return !responds(ctx, e.conn.Load())
 }

@@ -9,7 +9,6 @@ import (
 	"net"
 	"net/http"
 	"strings"
-	"sync/atomic"
 
 	"google.golang.org/grpc/credentials"
 
@@ -150,16 +149,20 @@ const (
 )
 
 // recordingTransport stores the result of each handshake, because gRPC passes on only the text of
-// an error.
+// an error. It also counts the reads of the connection. The dialer cannot do that, because gRPC
+// sets options of the socket only on a plain [net.TCPConn].
 type recordingTransport struct {
 	credentials.TransportCredentials
-	result *atomic.Pointer[error]
+	endpoint *endpoint
 }
 
 func (t recordingTransport) ClientHandshake(ctx context.Context, authority string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	conn, info, err := t.TransportCredentials.ClientHandshake(ctx, authority, raw)
-	t.result.Store(&err)
-	return conn, info, err
+	t.endpoint.handshakeError.Store(&err)
+	if err != nil {
+		return nil, nil, err
+	}
+	return countingConn{Conn: conn, reads: &t.endpoint.reads}, info, nil
 }
 
 func (t recordingTransport) Clone() credentials.TransportCredentials { return t }

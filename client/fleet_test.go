@@ -121,13 +121,15 @@ func testReportNeedsNoHealthCheck(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
 		c := open(t, client.Config{Endpoints: endpoints})
-		return errors.Join(c.ReportReader(ctx, kv.ConfigReader{ID: "a"}), c.Close())
+		return errors.Join(c.ReportReader(ctx, kv.ConfigReader{ID: "a", Name: "web", Prefixes: []string{"app/"}}), c.Close())
 	}
 	if err := report(working.Addr().String(), hanging.Addr().String()); err != nil || requests.Load() != 1 {
 		t.Errorf("got %d requests and the error %v, want one request", requests.Load(), err)
 	}
+	node := concordtest.Start(t, 1).Node(0)
+	member, _ := serveCluster(t, node, node, server.Config{})
 	started := time.Now()
-	if err := report(hanging.Addr().String(), working.Addr().String()); err != nil || time.Since(started) > 2*time.Second {
+	if err := report(hanging.Addr().String(), member); err != nil || time.Since(started) > 2*time.Second {
 		t.Errorf("the report has needed %v to pass a hanging member: %v", time.Since(started), err)
 	}
 }

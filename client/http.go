@@ -77,14 +77,14 @@ func (c *Client) sendHTTP(ctx context.Context, again retryPolicy, method, path s
 		endpoints = c.round(ctx)
 	}
 	for e := range endpoints {
-		limited, release := ctx, func() {}
+		limited, abandon := context.WithCancel(ctx)
 		hasAlternative := len(missed)+1 < len(c.endpoints())
 		if again == harmless && hasAlternative {
-			limited, release = c.whileResponsive(ctx, e)
+			defer c.afterOvertaking(limited, e, abandon).Stop()
 		}
 		text, sent, err := withSession(limited, e, func() ([]byte, bool, error) { return e.callHTTP(limited, method, path, body) })
 		abandoned := limited.Err() != nil && ctx.Err() == nil
-		release()
+		abandon()
 		if err == nil {
 			return decodeHTTPResponse(e.address, method, path, text, answer)
 		}
@@ -93,15 +93,16 @@ func (c *Client) sendHTTP(ctx context.Context, again retryPolicy, method, path s
 			return err
 		}
 		mayHaveChanged := unanswered && sent && method != http.MethodGet
-		mayRepeat := again == harmless && ctx.Err() == nil
 		switch {
-		case mayHaveChanged && !mayRepeat: // the request has no request ID, so a retry could execute it twice
+		case mayHaveChanged && again != harmless: // the request has no request ID, so a retry could execute it twice
 			c.leave(e)
 			return unavailable(err.Error()+"; "+kv.ErrUnavailable.Message, err)
 		case c.ctx.Err() != nil:
 			return errClientClosed
 		case errors.Is(ctx.Err(), context.Canceled):
 			return ctx.Err()
+		case again == harmless && ctx.Err() != nil: // a timeout alone does not move the client
+			return err
 		}
 		missed = append(missed, err)
 	}
@@ -170,7 +171,7 @@ func (e *endpoint) newHTTPEndpoint(cfg *Config, secure bool) httpEndpoint {
 		if err != nil {
 			return nil, err
 		}
-		ctx, cancel := context.WithTimeout(ctx, cfg.DialTimeout)
+		ctx, cancel := context.WithTimeout(ctx, cfg.handshakeTimeout)
 		defer cancel()
 		conn := tls.Client(raw, tlsFor(e.target, cfg.tls()))
 		if err := conn.HandshakeContext(ctx); err != nil {

@@ -84,7 +84,8 @@ func (c *Client) lease(h *pb.ResponseHeader, m protoreflect.ProtoMessage, ttl, l
 //
 // After twice [Config.Stall] without a response, it also sends the renewal to the next endpoint,
 // and the first response counts. With several endpoints, it first does so after at most a quarter
-// of the time until the deadline of ctx.
+// of the time until the deadline of ctx. A part of the client's budget is reserved for these
+// copies.
 func (c *Client) KeepAlive(ctx context.Context, id kv.LeaseID) (kv.LeaseResult, error) {
 	req := &pb.LeaseKeepAliveRequest{ID: int64(id)}
 	extension.Set(req, &extension.Request{Wanted: true})

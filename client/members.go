@@ -305,7 +305,7 @@ func (f *memberFinder) checkIdentity(ctx context.Context, id identity, address s
 	}
 	defer func() { err = errors.Join(err, e.close()) }()
 	e.hosts = f.hosts
-	ctx, cancel := context.WithTimeout(ctx, cfg.DialTimeout)
+	ctx, cancel := context.WithTimeout(ctx, cfg.handshakeTimeout)
 	defer cancel()
 	r, _, err := callOnce(ctx, e, unary(pb.NewAuthClient, pb.AuthClient.AuthStatus, new(pb.AuthStatusRequest)))
 	if err != nil {

@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"net/url"
 
 	"github.com/concord-kv/concord/internal/api/wire"
@@ -13,9 +14,15 @@ var _ kv.ReaderRegistry = (*Client)(nil)
 // ReportReader stores or renews the report in which a program states which configuration it reads.
 // See [kv.ReaderRegistry].
 func (c *Client) ReportReader(ctx context.Context, r kv.ConfigReader) error {
+	ctx, cancel := c.withTimeout(ctx)
+	defer cancel()
+	if c.reportTimedOut.Load() && !c.budget.await(ctx) {
+		return unavailable(nothingDone+"the members have not responded to earlier requests", kv.ErrUnavailable, ctx.Err())
+	}
 	// A late copy of a report is harmless: its revision is older, and a renewal replaces it.
 	route := &wire.ReportReader
 	err := c.callHTTP(ctx, harmless, route.Method, route.Target("", url.Values{"id": {r.ID}}), r, new(wire.ReaderID))
+	c.reportTimedOut.Store(errors.Is(err, ErrNoResponse))
 	if err == nil {
 		c.members.observeHTTP()
 	}

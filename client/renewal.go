@@ -3,105 +3,166 @@ package client
 import (
 	"context"
 	"errors"
-	"net"
+	"slices"
 	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/connectivity"
-	"google.golang.org/grpc/peer"
-	"google.golang.org/grpc/status"
 
 	"github.com/concord-kv/concord/kv"
 )
 
-// maxOpenStalls is the lifetime of a request of a renewal, as a multiple of [Config.Stall]. It
-// limits the number of open requests during an outage.
-const maxOpenStalls = 8
-
-// renewal is one call of [Client.KeepAlive]. Its attempts time out early, so that it fails over in
-// time. Their requests stay open, and the first response counts: if the whole cluster is slow, no
-// later request would end earlier.
+// renewal is one call of [Client.KeepAlive]. If an endpoint is slow, copies of the request go to
+// the others. All requests stay open, and the first response counts: if the whole cluster is slow,
+// no later request would end earlier.
 type renewal struct {
 	// Set by renew, then read only.
 	client  *Client
 	request *pb.LeaseKeepAliveRequest
-	ctx     context.Context // of the requests
+	began   time.Time
+	ctx     context.Context // of the requests; it ends with the renewal
 	end     context.CancelFunc
 
-	limit time.Duration                   // of the next attempt
-	late  atomic.Pointer[renewalResponse] // the first response to an attempt that has timed out
+	ofCopy atomic.Pointer[renewalResult] // the first result of a copy
 }
 
-type renewalResponse struct {
-	conn *connection
-	peer peer.Peer
-	body pb.LeaseKeepAliveResponse
-	err  error // a gRPC status
+type renewalResult struct {
+	response *pb.LeaseKeepAliveResponse
+	err      error
 }
 
 func (c *Client) renew(ctx context.Context, request *pb.LeaseKeepAliveRequest) (*pb.LeaseKeepAliveResponse, error) {
 	ctx, end := context.WithCancel(ctx)
 	defer end()
-	r := &renewal{client: c, request: request, ctx: ctx, end: end, limit: 2 * c.cfg.Stall}
-	if deadline, ok := ctx.Deadline(); ok && len(c.endpoints()) > 1 {
-		r.limit = min(r.limit, time.Until(deadline)/4)
+	r := &renewal{client: c, request: request, began: time.Now(), ctx: ctx, end: end}
+	c.lastRenewal.Store(r)
+	response, err := callEach(ctx, c, harmless, r.attempt)
+	if result := r.ofCopy.Load(); result != nil && err != nil {
+		return result.response, result.err
 	}
-	body, err := callNow(ctx, c, harmless, r.attempt)
-	late := r.late.Load()
-	if err == nil || late == nil {
-		return body, err
-	}
-	c.returnTo(late.conn)
-	if late.err != nil {
-		return nil, fromStatus(late.err)
-	}
-	return &late.body, nil
+	return response, err
 }
 
-// attempt is the [request] of the renewal.
-func (r *renewal) attempt(ctx context.Context, conn *connection, opts ...grpc.CallOption) (*pb.LeaseKeepAliveResponse, error) {
-	ctx, cancel := context.WithTimeout(ctx, r.limit)
-	defer cancel()
-	r.limit = 2 * r.client.cfg.Stall
-	responses := make(chan *renewalResponse, 1)
-	go func() { responses <- r.send(conn) }()
+// awaitRenewal waits for the end of the newest renewal, unless that takes very long.
+func (c *Client) awaitRenewal(ctx context.Context) {
+	r := c.lastRenewal.Load()
+	if r == nil {
+		return
+	}
 	select {
-	case response := <-responses:
-		setPeer(opts, &response.peer)
-		return &response.body, response.err
+	case <-r.ctx.Done():
+	case <-time.After(maxOpenStalls*c.budget.stall - time.Since(r.began)):
 	case <-ctx.Done():
 	}
-	go func() { r.acceptLate(<-responses) }()
-	if conn.GetState() == connectivity.Ready { // gRPC names the peer only at the end of the request
-		setPeer(opts, &peer.Peer{Addr: new(net.TCPAddr)})
-	}
-	return nil, status.FromContextError(ctx.Err()).Err()
 }
 
-func (r *renewal) send(conn *connection) *renewalResponse {
-	ctx, cancel := context.WithTimeout(r.ctx, maxOpenStalls*r.client.cfg.Stall)
+func (r *renewal) attempt(ctx context.Context, e *endpoint) (_ *pb.LeaseKeepAliveResponse, sent bool, _ error) {
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	response := &renewalResponse{conn: conn}
-	// Call the streaming method KeepAlive as a unary method, which needs fewer packets.
-	response.err = conn.Invoke(ctx, pb.Lease_LeaseKeepAlive_FullMethodName, r.request, &response.body, grpc.Peer(&response.peer))
-	return response
+	overtaken := e.nextOvertaking()
+	timer := time.AfterFunc(r.patience(), func() { r.copyWhileWaiting(ctx, e, overtaken) })
+	defer timer.Stop()
+	return callWhenConnected(ctx, r.client, e, r.send)
 }
 
-// acceptLate ends the renewal if the response says whether the lease exists.
-func (r *renewal) acceptLate(response *renewalResponse) {
-	isDecisive := response.err == nil || errors.Is(fromStatus(response.err), kv.ErrLeaseNotFound)
-	if isDecisive && r.late.CompareAndSwap(nil, response) {
-		r.end()
+// patience returns the time until an attempt sends its first copy.
+func (r *renewal) patience() time.Duration {
+	patience := 2 * r.client.cfg.Stall
+	if deadline, ok := r.ctx.Deadline(); ok && len(r.client.endpoints()) > 1 {
+		return min(patience, time.Until(deadline)/4)
 	}
+	return patience
 }
 
-// returnTo makes the endpoint of conn the current one.
-func (c *Client) returnTo(conn *connection) {
-	for _, e := range c.endpoints() {
-		if e.conn.Load() == conn {
-			c.current.Store(e)
+func (r *renewal) send(ctx context.Context, conn *connection, opts ...grpc.CallOption) (*pb.LeaseKeepAliveResponse, error) {
+	response := new(pb.LeaseKeepAliveResponse)
+	// Call the streaming method KeepAlive as a unary method, which needs fewer packets.
+	return response, conn.Invoke(ctx, pb.Lease_LeaseKeepAlive_FullMethodName, r.request, response, opts...)
+}
+
+// copyWhileWaiting sends copies until ctx, the context of the attempt at the endpoint slow, ends.
+func (r *renewal) copyWhileWaiting(ctx context.Context, slow *endpoint, overtaken <-chan struct{}) {
+	c := r.client
+	for ctx.Err() == nil {
+		pause := 2 * c.cfg.Stall
+		if isClosed(overtaken) { // another call has paid for the move
+			overtaken = nil
+			if current := c.current.Load(); current != slow && current.openCopy.Load() != r {
+				go r.sendCopy(slow, current)
+			}
+		} else if !r.startCopy(slow) {
+			pause = c.budget.retryPause()
+		}
+		select {
+		case <-time.After(pause):
+		case <-overtaken:
+		case <-ctx.Done():
 		}
 	}
+}
+
+// startCopy reports whether it has started a copy. An endpoint has at most one open copy of all
+// renewals, so that a second hanging member cannot use up the budget of a client with many leases.
+func (r *renewal) startCopy(slow *endpoint) bool {
+	target := r.reserveTarget(slow, nil)
+	if target == nil {
+		return false
+	}
+	if !r.client.budget.takeForRenewal() {
+		target.openCopy.Store(nil)
+		return false
+	}
+	go r.runCopy(slow, target)
+	return true
+}
+
+// reserveTarget reserves an endpoint for a copy. It returns nil if all have failed or have a copy.
+func (r *renewal) reserveTarget(slow *endpoint, failed []*endpoint) *endpoint {
+	targets := r.client.others(slow)
+	if len(targets) == 0 {
+		targets = []*endpoint{slow} // a proxy may choose another member
+	}
+	for _, e := range targets {
+		if !slices.Contains(failed, e) && e.openCopy.CompareAndSwap(nil, r) {
+			return e
+		}
+	}
+	return nil
+}
+
+// runCopy sends a copy to the reserved target. After an error, the copy goes on to other endpoints
+// like any call, until the renewal ends.
+func (r *renewal) runCopy(slow, target *endpoint) {
+	pause := r.client.newBackoff()
+	var failed []*endpoint
+	for {
+		if target != nil {
+			r.sendCopy(slow, target)
+			target.openCopy.Store(nil)
+			failed = append(failed, target)
+		} else {
+			pause.Wait(r.ctx)
+			failed = nil
+		}
+		if r.ctx.Err() != nil || r.client.ctx.Err() != nil {
+			return
+		}
+		target = r.reserveTarget(slow, failed)
+	}
+}
+
+// sendCopy ends the renewal if the response of e says whether the lease exists.
+func (r *renewal) sendCopy(slow, e *endpoint) {
+	ctx, cancel := context.WithTimeout(r.ctx, maxOpenStalls*r.client.budget.stall)
+	defer cancel()
+	response, _, err := callEndpoint(ctx, e, r.send)
+	isDecisive := err == nil || errors.Is(err, kv.ErrLeaseNotFound)
+	if !isDecisive || !r.ofCopy.CompareAndSwap(nil, &renewalResult{response: response, err: err}) {
+		return
+	}
+	if e != slow {
+		r.client.overtake(slow, e)
+	}
+	r.end()
 }

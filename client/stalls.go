@@ -2,13 +2,15 @@ package client
 
 import (
 	"context"
+	"net"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc/connectivity"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 )
 
-// watchStalls checks the health of each endpoint that has calls in progress but sends no responses.
+// watchStalls checks the health of each endpoint that has calls in progress but sends no data.
 // A member that hangs or is unreachable can keep its connection open for a long time.
 func (c *Client) watchStalls(ctx context.Context) {
 	tick := time.NewTicker(c.cfg.Stall)
@@ -20,28 +22,56 @@ func (c *Client) watchStalls(ctx context.Context) {
 			return
 		}
 		for _, e := range c.endpoints() {
-			answers := e.answeredCalls.Load()
 			waiting := e.callsInProgress.Load() > 0
-			stalled := e.wasWaiting && waiting && answers == e.seenAnswers
+			stalled := e.wasWaiting && waiting && e.reads.Load() == e.seenReads
 			if stalled {
 				c.probe(ctx, e)
-				answers = e.answeredCalls.Load()
 			}
-			if unused := !waiting && answers == e.seenAnswers; unused {
+			ended := e.endedCalls.Load()
+			if unused := !waiting && ended == e.seenEnded; unused {
 				c.stopDialing(e)
 			}
-			e.seenAnswers = answers
 			e.wasWaiting = waiting
+			e.seenEnded = ended
+			e.seenReads = e.reads.Load()
 		}
 	}
 }
 
-// probe sends a health check to the endpoint e, and reconnects if e does not respond.
+// probe sends a health check to the endpoint e, and replaces a connection that then delivers no
+// data at all. One token pays for the check and the new connection. A handshake has its own limit.
 func (c *Client) probe(ctx context.Context, e *endpoint) {
 	conn := e.conn.Load()
-	if !responds(ctx, conn, 2*c.cfg.Stall) && ctx.Err() == nil {
+	if conn.GetState() != connectivity.Ready || !c.budget.take() {
+		return
+	}
+	limited, cancel := context.WithTimeout(ctx, 2*c.cfg.Stall)
+	defer cancel()
+	if responds(limited, conn) || ctx.Err() != nil {
+		return
+	}
+	// A renewal leaves a hanging member by itself. If all members are slow, it needs this
+	// connection, because it has no time for another handshake.
+	if len(c.endpoints()) > 1 {
+		c.awaitRenewal(ctx)
+	}
+	if e.reads.Load() == e.seenReads {
 		_ = e.reconnect(conn) // an error can only come from closing conn, and the calls end anyway
 	}
+}
+
+// countingConn counts the reads that have delivered data.
+type countingConn struct {
+	net.Conn
+	reads *atomic.Uint64
+}
+
+func (c countingConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	if n > 0 {
+		c.reads.Add(1)
+	}
+	return n, err
 }
 
 // stopDialing ends gRPC's attempts to connect to an endpoint that the client has left. All former
@@ -55,10 +85,8 @@ func (c *Client) stopDialing(e *endpoint) {
 	}
 }
 
-// responds reports whether a health check receives any response, even an error, within the limit.
-func responds(ctx context.Context, conn *connection, limit time.Duration) bool {
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
+// responds reports whether a health check receives any response, even an error, before ctx ends.
+func responds(ctx context.Context, conn *connection) bool {
 	_, err := healthpb.NewHealthClient(conn).Check(ctx, new(healthpb.HealthCheckRequest))
 	return err == nil || ctx.Err() == nil
 }

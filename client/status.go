@@ -213,14 +213,9 @@ type LatencyBucket = wire.Bucket
 // reach a majority.
 func (c *Client) ClusterStatus(ctx context.Context) (ClusterStatus, error) {
 	status, err := send(ctx, c, &wire.GetStatus, wire.None{})
-	if err == nil && !status.Health.Serving && len(c.endpoints()) > 1 {
-		limited, cancel := context.WithTimeout(ctx, 2*c.patience(ctx))
-		defer cancel()
-		if other := c.betterThan(limited, c.current.Load()); other != nil {
-			c.current.Store(other)
-			if better, err := send(ctx, c, &wire.GetStatus, wire.None{}); err == nil {
-				status = better
-			}
+	if err == nil && !status.Health.Serving && c.preferQuorum(ctx) {
+		if better, err := send(ctx, c, &wire.GetStatus, wire.None{}); err == nil {
+			status = better
 		}
 	}
 	cluster, _ := strconv.ParseUint(status.Cluster, 16, 64) // 0 after an error

@@ -7,6 +7,7 @@ import (
 	"iter"
 	"strings"
 	"sync"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -79,6 +80,7 @@ type watch struct {
 	accepted     bool        // the server has created the current stream
 	stopped      bool        // the caller has left its loop over the watch
 	parts        []kv.Event  // fragments of one response
+	endTurn      func()      // see [Client.awaitWatchTurn]
 
 	// yielded is signaled whenever the watch yields a result to the caller. The signal restarts the
 	// timer for progress notifications; see [kv.WatchRequest.Progress].
@@ -100,20 +102,40 @@ var errStopped = errors.New("the watch cannot be used any more: the loop over it
 func (f *watch) run(ctx context.Context) error {
 	pause := f.client.newBackoff()
 	for {
-		for e := range f.client.round(ctx) {
-			before := f.next
-			if err := f.runAt(ctx, e); err != nil {
-				return err
-			}
-			if f.stopped || ctx.Err() != nil {
-				return nil
-			}
-			if f.next != before {
-				pause.Reset()
-			}
+		before, began := f.next, time.Now()
+		if err := f.runRound(ctx); err != nil {
+			return err
+		}
+		if f.stopped || ctx.Err() != nil {
+			return nil
+		}
+		hasLasted := f.accepted && time.Since(began) > f.client.cfg.MaxBackoff
+		if f.next != before || hasLasted {
+			pause.Reset()
 		}
 		pause.Wait(ctx)
 	}
+}
+
+// runRound tries each endpoint until one accepts the watch, and runs the watch until it stops or
+// fails there. It returns an error only if the failure is permanent.
+func (f *watch) runRound(ctx context.Context) error {
+	f.endTurn = func() {}
+	if f.opened {
+		f.endTurn = f.client.awaitWatchTurn(ctx)
+	}
+	defer f.endTurn()
+	for e := range f.client.round(ctx) {
+		err := f.runAt(ctx, e)
+		if err != nil || f.stopped || ctx.Err() != nil {
+			return err
+		}
+		if f.accepted { // the next stream needs a new turn
+			f.client.leave(e)
+			break
+		}
+	}
+	return nil
 }
 
 // runAt runs the watch at the endpoint e until it stops or fails there. It returns nil if the watch
@@ -175,15 +197,17 @@ func (f *watch) runStream(ctx context.Context, e *endpoint) error {
 	// With this metadata, a member ends the stream when it has no leader.
 	ctx, cancel := context.WithCancel(metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader))
 	defer cancel()
-	e.callsInProgress.Add(1) // watchStalls also checks the creation of a watch
-	counted := true
-	answered := func() {
-		if counted {
-			counted = false
-			e.callsInProgress.Add(-1)
-			e.answeredCalls.Add(1)
-		}
+	waiting, stopWaiting := context.WithCancel(ctx)
+	defer stopWaiting()
+	if len(f.client.endpoints()) > 1 {
+		defer f.client.afterOvertaking(waiting, e, cancel).Stop()
 	}
+	e.callsInProgress.Add(1) // watchStalls also checks the creation of a watch
+	answered := sync.OnceFunc(func() {
+		stopWaiting()
+		e.callsInProgress.Add(-1)
+		e.endedCalls.Add(1)
+	})
 	defer answered()
 	if err := e.session.ensureLogin(ctx, e); err != nil {
 		return err
@@ -207,6 +231,7 @@ func (f *watch) runStream(ctx context.Context, e *endpoint) error {
 		answered()
 		if r.Created && !r.Canceled {
 			f.accepted = true
+			f.endTurn()
 			if err := f.checkCluster(ctx, r.Header); err != nil {
 				return err
 			}

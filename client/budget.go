@@ -1,0 +1,81 @@
+package client
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/concord-kv/concord/internal/keys/retry"
+)
+
+const (
+	budgetTokens = 6
+	// renewalTokens is the part of the budget that only renewals of leases may use.
+	renewalTokens = 3
+	// stallsPerToken is the time in which one token returns, as a multiple of [Config.Stall].
+	stallsPerToken = 5
+	// responsesPerToken is the number of prompt responses that return one token.
+	responsesPerToken = 10
+)
+
+// budget limits the work that timeouts cause. A client cannot tell a hanging member from a slow
+// cluster, so without a limit, the reactions of a fleet would keep an overload alive. Each reaction
+// costs one token, and a call that gets none keeps waiting.
+type budget struct {
+	stall time.Duration
+	began time.Time
+	// fullAt is the time since began at which all tokens are back.
+	fullAt atomic.Int64
+}
+
+func newBudget(stall time.Duration) *budget {
+	const maxStall = 1000 * time.Hour // so that the durations do not overflow
+	return &budget{stall: min(stall, maxStall), began: time.Now()}
+}
+
+func (b *budget) tokenTime() time.Duration { return stallsPerToken * b.stall }
+
+// retryPause is the time after which work that got no token should ask again.
+func (b *budget) retryPause() time.Duration { return b.stall / 4 }
+
+// take reports whether it has taken a token for work other than a renewal.
+func (b *budget) take() bool { return b.takeOf(budgetTokens - renewalTokens) }
+
+// takeForRenewal reports whether it has taken a token.
+func (b *budget) takeForRenewal() bool { return b.takeOf(budgetTokens) }
+
+// takeOf takes a token, unless more than the given number would then be in use.
+func (b *budget) takeOf(tokens time.Duration) bool {
+	for {
+		now := time.Since(b.began)
+		old := b.fullAt.Load()
+		fullAt := max(time.Duration(old), now) + b.tokenTime()
+		if fullAt-now > tokens*b.tokenTime() {
+			return false
+		}
+		if b.fullAt.CompareAndSwap(old, int64(fullAt)) {
+			return true
+		}
+	}
+}
+
+// await is like take, but waits for a token until ctx ends.
+func (b *budget) await(ctx context.Context) bool {
+	for ctx.Err() == nil {
+		if b.take() {
+			return true
+		}
+		retry.Sleep(ctx, b.retryPause())
+	}
+	return false
+}
+
+// recordResponse returns a part of a token if the request was answered promptly. A busy client of
+// a healthy cluster thus has its whole budget for the next failure.
+func (b *budget) recordResponse(sent time.Time) {
+	now := time.Since(b.began)
+	isPrompt := now-sent.Sub(b.began) < b.stall
+	if isPrompt && time.Duration(b.fullAt.Load()) > now {
+		b.fullAt.Add(-int64(b.tokenTime() / responsesPerToken))
+	}
+}
