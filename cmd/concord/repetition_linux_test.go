@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"strings"
 	"sync"
 	"syscall"
 	"testing"
@@ -27,6 +28,25 @@ func TestRepeatedRemovalRevokesTokens(t *testing.T) {
 	do(3, "(?s)Revoked its tokens: machine-n2.*member not found", "cluster remove n2")
 	n1.root(3, "", "token", "revoke", "machine-n2")
 	do(3, "^concord: .*member not found", "cluster remove n2")
+}
+
+// The tokens of a machine keep the name with which it has joined.
+func TestRemovalOfFormerNameRevokesNothing(t *testing.T) {
+	need.Long(t)
+	s := newSite(t)
+	n1, do := s.startAlone()
+	n2 := s.machine("n2")
+	invitation := do(0, "", "cluster invite")
+	n2.start(n2.joinArgs(invitation)).await("n2 joined prod")
+	s.check(n2.process.Terminate())
+	settings := strings.Replace(s.read(n2.home, "concord.yaml"), "name: n2", "name: renamed", 1)
+	s.check(os.WriteFile(filepath.Join(n2.home, "concord.yaml"), []byte(settings), 0o600))
+	n2.name = "renamed"
+	n2.start(n2.joinArgs(invitation))
+	s.until("renamed", "cluster", "members", "--profile", n1.home)
+
+	do(3, "(?s)member not found.*renamed.*token revoke --machine n2", "cluster remove n2")
+	n2.root(0, "", "put", "key", "value")
 }
 
 // abandonWrite leaves the temporary file of a write to path, as a killed process does.

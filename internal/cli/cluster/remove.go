@@ -29,7 +29,7 @@ func newClusterRemoveCommand(std cmdutil.Streams) *cobra.Command {
 			"tokens and the unused join tokens that it has created, if the caller has the role root. It\n" +
 			"never revokes the last root credential. It prints the access that the machine still has.\n" +
 			"If MEMBER is the name of a machine that was already removed, the command revokes the tokens\n" +
-			"that remain, and exits with 3.\n\n" +
+			"that remain, unless they may belong to a renamed member, and exits with 3.\n\n" +
 			"The request is rejected if the remaining members would have no quorum. No flag\n" +
 			"overrides this check. If the quorum is already lost, see 'concord cluster recover'.",
 		Example:     "  concord cluster remove n3\n  concord cluster remove 8e9e05c52164694d",
@@ -75,7 +75,7 @@ func runRemove(ctx context.Context, env *cmdutil.Env, member string) error {
 	}
 	m, err := c.ClusterRemove(ctx, member)
 	if errors.Is(err, kv.ErrMemberNotFound) && id.Authorities != "" {
-		return completeRemoval(ctx, env, c, cfg, member, err)
+		return completeRemoval(ctx, env, c, cfg, members, member, err)
 	}
 	if err != nil {
 		return err
@@ -101,11 +101,21 @@ func runRemove(ctx context.Context, env *cmdutil.Env, member string) error {
 // completeRemoval revokes the tokens of a machine that is no member any more. They remain after an
 // interrupted removal, and after a removal by the autopilot. It still returns notFound, because
 // scripts rely on that exit code.
-func completeRemoval(ctx context.Context, env *cmdutil.Env, c *client.Client, cfg client.Config, name string, notFound error) error {
+func completeRemoval(
+	ctx context.Context, env *cmdutil.Env, c *client.Client, cfg client.Config, members []kv.Member, name string, notFound error,
+) error {
 	all, _, _ := c.AccessTokens(ctx) // a caller that may not list the tokens does not revoke any
 	tokens := cmdutil.CredentialsOf(name, all)
 	if len(tokens) == 0 {
 		return usererr.WithHint(notFound, "If this machine was a member, it can still have credentials. "+lockOutAdvice(name))
+	}
+	// Tokens keep the former name of a renamed machine, which then has none under its own.
+	for _, m := range members {
+		if len(cmdutil.CredentialsOf(m.Name, all)) == 0 {
+			return usererr.WithHint(notFound, fmt.Sprintf("The tokens %s remain, because %s may use them under a new name. "+
+				"If no member does, run: %s", cmdutil.NameList(cmdutil.TokenNames(tokens)), quote.OneLine(memberLabel(&m)),
+				env.CommandLine("token", "revoke", "--machine", name)))
+		}
 	}
 	if err := env.Confirm(ctx, name+" is no member; revoke its tokens: "+cmdutil.NameList(cmdutil.TokenNames(tokens))); err != nil {
 		return err
