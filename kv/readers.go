@@ -28,8 +28,9 @@ type ConfigReader struct {
 	// Rejected is the revision of the newest configuration if the application has rejected it.
 	// Otherwise it is 0.
 	Rejected int64 `json:"rejected"`
-	// Reason explains the rejection. Without a rejection, it is empty, or "waiting for its turn" if
-	// the application postpones a change until other instances have applied it.
+	// Reason explains the rejection. Without a rejection, it is empty, "waiting for its turn" if
+	// the application postpones a change until other instances have applied it, or "settling" while
+	// it runs with new values that do not count as good yet.
 	Reason string `json:"reason"`
 	// Ended is true if the application has rejected a configuration and exited as a result. The
 	// field Rejected has the revision of that configuration.

@@ -42,19 +42,16 @@ const pollReaders = 250 * time.Millisecond
 type seenReader struct {
 	kv.ConfigReader
 	gone bool
-	// owesVerdict is true from the wait for a turn until the reader has accepted or rejected the
-	// values. The revisions do not show this if the change has only deleted keys.
-	owesVerdict bool
 	// takesTurns is true once the reader was seen waiting for its turn.
 	takesTurns bool
 	// isNew is true if the reader has appeared later than the first ones.
 	isNew bool
+	// isTaken is true if the reader already counts as the successor of one of the first ones.
+	isTaken bool
 }
 
 // update records the newest report of the reader.
 func (r *seenReader) update(current *kv.ConfigReader) {
-	hasJudged := current.Revision != r.Revision || current.Rejected != 0
-	r.owesVerdict = report.IsWaiting(current) || r.owesVerdict && !hasJudged
 	r.takesTurns = r.takesTurns || report.IsWaiting(current)
 	r.ConfigReader = *current
 	r.gone = current.Ended
@@ -109,13 +106,18 @@ func startRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *ap
 	if err != nil {
 		return nil, err
 	}
+	if len(p.Changes) == 0 {
+		if err := p.LoadDeletions(ctx, c); err != nil {
+			return nil, fmt.Errorf("read the keys that the last change has deleted: %w", err)
+		}
+	}
 	limited, cancel := context.WithTimeout(ctx, r.wait)
 	defer cancel()
 	// Wait until the applications have accepted or rejected the current configuration. It is what
 	// --undo-if would restore if our change fails.
 	behind := func(reader seenReader) bool {
 		mayJudge := !reader.gone && !r.isHeldUp(reader)
-		hasToJudge := reader.owesVerdict || p.AwaitsJudgement(&reader.ConfigReader)
+		hasToJudge := report.OwesVerdict(&reader.ConfigReader) || p.AwaitsJudgement(&reader.ConfigReader)
 		return len(p.Changes) > 0 && mayJudge && r.selects(reader) && hasToJudge
 	}
 	if slices.ContainsFunc(r.readers, behind) {
@@ -283,12 +285,14 @@ func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) ve
 			rejecting[reader.Name] = true
 		}
 	}
+	successors := slices.Clone(r.readers)
 	for _, reader := range r.readers {
 		needed := reader.newestOf(versions)
 		problem := "has not accepted the change"
 		canUndo := needed == int64(written) && r.selects(reader)
 		// After a write, a reader that has accepted it can only wait for a later change.
-		isBehind := reader.Revision < needed || written == 0 && reader.owesVerdict
+		isBehind := reader.Revision < needed || written == 0 && report.OwesVerdict(&reader.ConfigReader)
+		successor := findSuccessor(successors, reader, needed)
 		switch {
 		case needed == 0:
 			continue
@@ -310,7 +314,11 @@ func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) ve
 			continue
 		case reader.Ended: // the program has exited because it rejected an earlier change
 			continue
-		case reader.gone && r.hasSuccessor(reader, needed):
+		case successor >= 0:
+			// A new process replaces one of the first instances, and its own failed starts.
+			if successors[successor].isNew && !reader.isNew {
+				successors[successor].isTaken = true
+			}
 			continue
 		case !reader.gone && report.IsWaiting(&reader.ConfigReader):
 			v.waiting++
@@ -335,11 +343,18 @@ func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) ve
 	return v
 }
 
-// hasSuccessor reports whether an application that has disappeared is running again on the same
-// host. Its configuration must be at least as new as the given revision.
-func (r *rollout) hasSuccessor(gone seenReader, revision int64) bool {
+// findSuccessor returns the index of the candidate in which an application that has disappeared is
+// running again on the same host, or -1. Its configuration must be at least as new as the given
+// revision.
+func findSuccessor(candidates []seenReader, gone seenReader, revision int64) int {
+	if !gone.gone {
+		return -1
+	}
 	host, _, _ := strings.Cut(gone.Instance, ",")
-	return slices.ContainsFunc(r.readers, func(s seenReader) bool {
+	return slices.IndexFunc(candidates, func(s seenReader) bool {
+		if s.isTaken && !gone.isNew {
+			return false
+		}
 		// A value can kill one instance after the other, and a survivor says nothing about those.
 		if (gone.takesTurns || s.takesTurns) && !s.isNew {
 			return false

@@ -73,7 +73,7 @@ func TestRepetitionWaitsFromTheQueueUntilTheVerdict(t *testing.T) {
 		accepted int
 	}{
 		{"waiting", 5, report.WaitingReason, 0},
-		{"settling", 5, "", 0},
+		{"settling", 5, report.SettlingReason, 0},
 		{"settled", 9, "", 1},
 	} {
 		r.readers[0].update(&kv.ConfigReader{Name: "web", Prefixes: []string{"a/"}, Revision: step.revision, Reason: step.reason})
@@ -108,6 +108,29 @@ func TestInstanceThatTakesTurnsIsNoSuccessor(t *testing.T) {
 		v := r.judge(map[string]kv.Revision{"a/n": written}, written)
 		if succeeds := len(v.unsettled) == 0; succeeds != c.succeeds {
 			t.Errorf("%s: the rollout succeeds: %v, want %v", name, succeeds, c.succeeds)
+		}
+	}
+}
+
+func TestNewInstanceReplacesOnlyOneDeadOne(t *testing.T) {
+	const written = 7
+	instance := kv.ConfigReader{Name: "web", Instance: "host, pid 1", Prefixes: []string{"a/"}, Revision: 1}
+	dead := seenReader{ConfigReader: instance, gone: true}
+	failedStart := seenReader{ConfigReader: instance, gone: true, isNew: true}
+	instance.Revision = written
+	started := seenReader{ConfigReader: instance, isNew: true}
+	for name, c := range map[string]struct {
+		readers []seenReader
+		missing int
+	}{
+		"one new start":    {readers: []seenReader{dead, dead, started}, missing: 1},
+		"two new starts":   {readers: []seenReader{dead, dead, started, started}},
+		"a second attempt": {readers: []seenReader{dead, failedStart, started}},
+	} {
+		r := rollout{applyOptions: &applyOptions{}, readers: c.readers}
+		v := r.judge(map[string]kv.Revision{"a/n": written}, written)
+		if len(v.unsettled) != c.missing {
+			t.Errorf("%s: %d instances are missing, want %d", name, len(v.unsettled), c.missing)
 		}
 	}
 }

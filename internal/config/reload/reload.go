@@ -206,6 +206,8 @@ func (l *Loop) Record(r Result) {
 		state.Rejected, state.Reason = 0, r.Reason
 		if r.Reason != "" {
 			state.Rejected = int64(l.revision)
+		} else if r.New || l.Settling() {
+			state.Reason = report.SettlingReason
 		}
 	})
 	if r.Reason != "" {
@@ -288,6 +290,9 @@ func (l *Loop) Prove() {
 		l.overridden = l.unprovenOverridden
 		l.Reporter.Update(func(state *kv.ConfigReader) {
 			state.Revision = int64(l.unprovenRevision)
+			if report.IsSettling(state) {
+				state.Reason = ""
+			}
 			l.describeReads(state)
 		})
 	}

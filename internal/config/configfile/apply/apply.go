@@ -90,6 +90,7 @@ type Plan struct {
 	// before maps each key to its state in the store before the plan runs, or to nil for a new key.
 	// It covers the configuration's keys and the keys to prune.
 	before   map[string]*kv.KeyValue
+	deleted  []string // the result of LoadDeletions
 	record   *record
 	others   otherRecords
 	revision kv.Revision // of the keys that New has read

@@ -36,6 +36,36 @@ func loadRecord(ctx context.Context, s kv.KV, name, prefix string) (*record, err
 	return r, err
 }
 
+// lastDeletions returns the keys under r.prefix that the last change of the record has deleted.
+func (r *record) lastDeletions(ctx context.Context, s kv.KV) (deleted []string, _ error) {
+	res, err := s.Range(ctx, kv.Range{Key: []byte(r.key), Revision: r.revision - 1})
+	if err != nil || len(res.KVs) == 0 {
+		return nil, err
+	}
+	previous, _ := applyrecord.Decode(&res.KVs[0]) // an invalid record has permitted no deletion
+	dropped := slices.DeleteFunc(slices.Sorted(maps.Keys(previous)), func(key string) bool {
+		_, isListed := r.stored[key]
+		return isListed || !strings.HasPrefix(key, r.prefix)
+	})
+	if len(dropped) == 0 {
+		return nil, nil
+	}
+	before, err := kv.GetKeys(ctx, s, r.revision-1, dropped...)
+	if err != nil {
+		return nil, err
+	}
+	after, err := kv.GetKeys(ctx, s, r.revision, dropped...)
+	if err != nil {
+		return nil, err
+	}
+	for i, key := range dropped {
+		if before.KVs[i] != nil && after.KVs[i] == nil {
+			deleted = append(deleted, key)
+		}
+	}
+	return deleted, nil
+}
+
 // hasPrefix reports whether 'concord apply' wrote the key with exactly the prefix r.prefix. For
 // example, a key written with the prefix "app/db/" does not belong to "app/".
 func (r *record) hasPrefix(key string) bool {

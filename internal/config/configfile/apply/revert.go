@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"slices"
 
@@ -16,7 +17,8 @@ import (
 // the revision of the commit. They work without the history.
 
 // Versions returns the ModRevision of each configuration key just after the plan was committed.
-// Pass the revision that [Plan.Commit] returned.
+// Pass the revision that [Plan.Commit] returned. The keys that [Plan.LoadDeletions] has found count
+// as unchanged since their deletion.
 func (p *Plan) Versions(written kv.Revision) (changed, unchanged map[string]kv.Revision) {
 	changed, unchanged = map[string]kv.Revision{}, map[string]kv.Revision{}
 	for _, c := range p.Changes {
@@ -29,12 +31,28 @@ func (p *Plan) Versions(written kv.Revision) (changed, unchanged map[string]kv.R
 			unchanged[key] = k.ModRevision
 		}
 	}
+	for _, key := range p.deleted {
+		unchanged[key] = p.record.revision
+	}
 	return changed, unchanged
 }
 
 // LastApplied returns the revision at which an earlier plan has last written the configuration, or
 // 0 if it is unknown. Unlike [Plan.Versions], it also covers a change that has only deleted keys.
 func (p *Plan) LastApplied() kv.Revision { return p.record.revision }
+
+// LoadDeletions finds the keys that the plan at [Plan.LastApplied] has deleted. It finds none if
+// the state before that plan is compacted.
+func (p *Plan) LoadDeletions(ctx context.Context, s kv.KV) (err error) {
+	if p.record.revision == 0 {
+		return nil
+	}
+	p.deleted, err = p.record.lastDeletions(ctx, s)
+	if errors.Is(err, kv.ErrCompacted) {
+		return nil
+	}
+	return err
+}
 
 // StillCurrent returns an error if another client has changed one of the configuration's keys. If
 // the plan is committed, pass the revision of that commit, so that the plan's own writes do not
