@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/concord-kv/concord/internal/api/clockdiff"
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/kv"
 )
@@ -82,8 +83,18 @@ func (c *Client) RangeAt(ctx context.Context, r kv.PastRange) (kv.PastRangeResul
 	return wire.ToPastKeys(&page)
 }
 
+// RevisionAtTime implements [kv.History]. It also fails with the code [kv.FailedPrecondition] while
+// the clocks of this machine and of the member differ by more than a minute.
 func (c *Client) RevisionAtTime(ctx context.Context, t time.Time) (kv.Revision, error) {
+	ctx, clocks := clockdiff.Measure(ctx)
 	res, err := sendHistory(ctx, c, &wire.GetHistoryRevision, url.Values{"at": {t.UTC().Format(time.RFC3339Nano)}}, wire.None{})
+	// After these errors, callers estimate the revision from the age of t, which needs a clock too.
+	isUnrecorded := errors.Is(err, kv.ErrHistoryDisabled) || errors.Is(err, kv.ErrHistoryGap)
+	dependsOnClocks := err == nil || isUnrecorded
+	if dependsOnClocks && clocks.IsLarge() {
+		return 0, kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "the time is ambiguous, because %v", clocks),
+			"synchronize the clocks, or select the state by its revision")
+	}
 	return res.Revision, err
 }
 

@@ -24,7 +24,8 @@ type History interface {
 	// differs only by such changes; a read at this revision then reports the gap. It returns
 	// [ErrHistoryDisabled], and [ErrHistoryGap] if t is before the start of the history or in
 	// another gap. It fails with the code [FailedPrecondition] if a wrong clock has dated the
-	// changes around t. The caller needs the right [AnyUser]. The read is linearizable.
+	// changes around t, or if the voters contradict the clock of the member. The caller needs the
+	// right [AnyUser]. The read is linearizable.
 	RevisionAtTime(ctx context.Context, t time.Time) (Revision, error)
 
 	// HistoryStatus returns the history settings, and the state of this member's recorded history.

@@ -14,6 +14,10 @@ import (
 // during an outage, but never runs faster than real time. With correct clocks, the difference of
 // the two, the offset, therefore only grows. If it falls from one record to a later one, then the
 // first clock was ahead or the second one was behind. The present clock helps to decide which.
+//
+// A clock that is behind by less than the preceding outage lets the offset grow, like two shorter
+// outages with correct clocks, so the records cannot show it. Only a member that was running at
+// the time knows better; see [Now.Age].
 
 const (
 	// clockTolerance is the largest error of a wall clock that is ignored, in milliseconds.
@@ -26,6 +30,9 @@ const (
 type Now struct {
 	Wall    time.Time
 	Cluster kv.Time
+	// Age returns how long ago a record was written, if this member has measured that without a
+	// wall clock. It can be nil.
+	Age func(machine.Mark) (_ time.Duration, measured bool)
 	// Trusted is true if the times of all records count as correct.
 	Trusted bool
 }
@@ -47,13 +54,15 @@ type timeline struct {
 	marks  []machine.Mark // oldest first
 	ofKeys []machine.Mark // the marks without those of administrative changes, in any order
 	now    machine.Mark
+	age    func(machine.Mark) (time.Duration, bool) // can be nil
 }
 
 // timeline returns a timeline that includes the records of keys around a revision. It reads only
 // those blocks, and the blocks in which the offset changes.
 func (s *snapshot) timeline(ctx context.Context, around kv.Revision, now Now) (*timeline, error) {
-	l := &timeline{now: machine.Mark{Wall: now.Wall.UnixMilli(), Time: now.Cluster}}
+	l := &timeline{now: machine.Mark{Wall: now.Wall.UnixMilli(), Time: now.Cluster}, age: now.Age}
 	if now.Trusted {
+		l.age = nil
 		return l, nil
 	}
 	for series := range machine.SeriesCount {
@@ -143,9 +152,32 @@ func (l *timeline) split(m machine.Mark) (earlier, later []machine.Mark) {
 	return l.marks[:i], l.marks[i:]
 }
 
+// checkAge returns an error if the measured age of the record m contradicts its time, and puts it
+// on the other side of t.
+func (l *timeline) checkAge(m machine.Mark, t int64) error {
+	if l.age == nil {
+		return nil
+	}
+	age, measured := l.age(m)
+	if !measured {
+		return nil
+	}
+	written := l.now.Wall - age.Milliseconds()
+	isMisdated := max(written-m.Wall, m.Wall-written) > clockTolerance+age.Milliseconds()/driftDivisor
+	changesSide := (written <= t) != (m.Wall <= t)
+	if !isMisdated || !changesSide {
+		return nil
+	}
+	return kv.Errorf(kv.FailedPrecondition, "the times in the history are unreliable: revision %d is dated %s, "+
+		"but by the clock of this member it was written at %s", m.Revision, timeText(m.Wall), timeText(written))
+}
+
 // checkBefore returns an error if the record m, whose time is not after t, may have been written
 // after t by a clock that was behind.
 func (l *timeline) checkBefore(m machine.Mark, t int64) error {
+	if err := l.checkAge(m, t); err != nil {
+		return err
+	}
 	confirmed := !exceeds(l.now, m)
 	latestPossible := int64(m.Time) + offset(l.now)
 	if confirmed || latestPossible <= t {
@@ -161,9 +193,12 @@ func (l *timeline) checkBefore(m machine.Mark, t int64) error {
 	return nil
 }
 
-// checkAfter returns an error if the record m, whose time is after the requested one, may have been
-// written before it by a clock that was ahead.
-func (l *timeline) checkAfter(m machine.Mark) error {
+// checkAfter returns an error if the record m, whose time is after t, may have been written before
+// t by a clock that was ahead.
+func (l *timeline) checkAfter(m machine.Mark, t int64) error {
+	if err := l.checkAge(m, t); err != nil {
+		return err
+	}
 	if exceeds(m, l.now) {
 		return wrongClock(m, l.now)
 	}
@@ -196,13 +231,17 @@ func (l *timeline) checkRevision(rev kv.Revision, t int64) error {
 			replaced = m
 		}
 	}
+	hasStarted := len(l.marks) > 0 && l.marks[0].Wall <= t
+	if written.Wall == 0 && hasStarted { // rev is older than the history
+		written = l.marks[0]
+	}
 	if written.Wall != 0 {
 		if err := l.checkBefore(written, t); err != nil {
 			return err
 		}
 	}
 	if replaced.Wall != 0 {
-		return l.checkAfter(replaced)
+		return l.checkAfter(replaced, t)
 	}
 	return nil
 }

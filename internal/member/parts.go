@@ -17,6 +17,7 @@ import (
 	"github.com/concord-kv/concord/internal/member/reports"
 	"github.com/concord-kv/concord/internal/member/rules"
 	"github.com/concord-kv/concord/internal/member/writepath"
+	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
@@ -178,6 +179,8 @@ func (n *Node) recoveries() []memberfile.Recovery {
 func (n *Node) journalHost() journaling.Host {
 	return journaling.Host{
 		TrustsClocks: n.cfg.Hooks.AdvancesTime,
+		Age:          func(m machine.Mark) (time.Duration, bool) { return n.timeline.age(m) },
+		CheckClock:   func(ctx context.Context) error { return n.Reporter.CheckClock(ctx) },
 
 		ID: n.id, Dir: n.cfg.Dir, Files: n.cfg.Hooks.Files, Limits: n.cfg.Limits, Log: n.log, WAL: n.wal, Done: n.done,
 		Path: n.path, Caller: n.Caller, Authorize: n.Authorize, PeerAddrs: n.peerAddrs, CallAddr: n.callPeer,

@@ -6,9 +6,13 @@ import (
 	"context"
 	"flag"
 	"fmt"
+	"io"
+	"net/http"
+	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -19,25 +23,33 @@ import (
 
 var prebuilt = flag.String("clocks.program", "", "use this program, whose clock follows $WALL_OFFSET_FILE, instead of building one")
 
-// fixture is a cluster of three members with scheduled backups and an issuer of JWTs. Each member
-// has its own clock, and the command line has the clock "client".
+// fixture is a cluster of three members. Each member has its own clock, and the command line has
+// the clock "client".
 type fixture struct {
 	*cluster.Cluster
 	program, dir, token string
 	issuer              *fakeissuer.Issuer
 }
 
-func newFixture(t *testing.T) *fixture {
-	f := &fixture{program: *prebuilt, dir: t.TempDir(), issuer: fakeissuer.Start()}
-	t.Cleanup(f.issuer.Close)
+// newFixture starts members whose clocks are all ahead by the given duration.
+func newFixture(t *testing.T, ahead time.Duration) *fixture {
+	f := &fixture{program: *prebuilt, dir: t.TempDir()}
 	if f.program == "" {
 		f.program = buildWithWrongClock(t)
 	}
 	f.Cluster = cluster.NewFor(t, cluster.Config{Program: f.program, Size: 3})
 	for _, m := range f.Members {
 		m.BeforeStart = func(cmd *exec.Cmd) { cmd.Env = append(cmd.Environ(), f.clockVariable(m.Name)) }
+		f.setClock(t, m.Name, ahead)
 	}
 	must(t, f.Start(t.Context()))
+	return f
+}
+
+// configure adds authentication, an issuer of JWTs and scheduled backups.
+func (f *fixture) configure(t *testing.T) {
+	f.issuer = fakeissuer.Start()
+	t.Cleanup(f.issuer.Close)
 	f.token = f.ok(t, f.Members[0], "token", "create", "--role", "root", "--name", "admin")
 	for _, command := range []string{
 		"user add root --no-password", "user grant root root", "auth enable",
@@ -47,7 +59,6 @@ func newFixture(t *testing.T) *fixture {
 	} {
 		f.ok(t, f.Members[0], strings.Fields(strings.Replace(command, " backups ", " "+filepath.Join(f.dir, "backups")+" ", 1))...)
 	}
-	return f
 }
 
 func (f *fixture) clockVariable(machine string) string {
@@ -99,6 +110,40 @@ func (f *fixture) checkRead(t *testing.T, m *cluster.Member, key, at, want strin
 	}
 }
 
+var blamesTime = regexp.MustCompile("clock|in the future")
+
+// checkHTTP is like checkRead for a caller that does not compare clocks. It also checks that an undo
+// fails if the read does.
+func (f *fixture) checkHTTP(t *testing.T, m *cluster.Member, key, at, want string) {
+	t.Helper()
+	status, body := f.send(t, m, http.MethodGet, "/v1/keys/"+key+"?at="+url.QueryEscape(at), "")
+	if status == http.StatusOK && body == want {
+		return
+	}
+	if !blamesTime.MatchString(body) {
+		t.Errorf("GET at=%s from %s: got %d and %q, want %q", at, m.Name, status, body, want)
+	}
+	status, body = f.send(t, m, http.MethodPost, "/v1/history/undo", fmt.Sprintf(`{"prefix": %q, "at": %q}`, key, at))
+	if !blamesTime.MatchString(body) {
+		t.Errorf("undo at=%s on %s: got %d and %q, want an error about a clock", at, m.Name, status, body)
+	}
+}
+
+func (f *fixture) send(t *testing.T, m *cluster.Member, method, path, body string) (status int, response string) {
+	request, err := http.NewRequestWithContext(t.Context(), method, "http://"+m.ClientAddr+path, strings.NewReader(body))
+	must(t, err)
+	request.Header.Set("Content-Type", "application/json")
+	if f.token != "" {
+		request.Header.Set("Authorization", "Bearer "+f.token)
+	}
+	res, err := http.DefaultClient.Do(request)
+	must(t, err)
+	defer res.Body.Close()
+	text, err := io.ReadAll(res.Body)
+	must(t, err)
+	return res.StatusCode, string(text)
+}
+
 // awaitBackups waits until more than count full backups are verified, and returns their files.
 func (f *fixture) awaitBackups(t *testing.T, count int) (files []string) {
 	cluster.Until(t, "a full backup", func(context.Context) (err error) {
@@ -125,7 +170,8 @@ func (f *fixture) roles(t *testing.T) (leader, follower *cluster.Member) {
 }
 
 func TestWrongClocks(t *testing.T) {
-	f := newFixture(t)
+	f := newFixture(t, 0)
+	f.configure(t)
 	first := f.awaitBackups(t, 0)[0]
 	for _, role := range []string{"leader", "follower", "client"} {
 		for _, ahead := range []time.Duration{-8 * time.Hour, 8 * time.Hour} {
@@ -135,6 +181,40 @@ func TestWrongClocks(t *testing.T) {
 	if _, err := os.Stat(first); err != nil {
 		t.Errorf("a backup was deleted within --keep-all: %v", err)
 	}
+}
+
+// No record shows a step back if the clock was behind from the start.
+func TestClockBehindFromTheStart(t *testing.T) {
+	f := newFixture(t, -8*time.Hour)
+	leader, follower := f.roles(t)
+	first := f.put(t, leader, "key", "first")
+	f.put(t, leader, "key", "second")
+
+	for _, m := range f.Others(leader) {
+		f.setClock(t, m.Name, 0)
+	}
+	f.checkHTTP(t, leader, "key", first, "first")
+	if _, body := f.send(t, leader, http.MethodGet, "/v1/history/revision?at="+first, ""); !strings.Contains(body, "clock") {
+		t.Errorf("the leader has trusted its own clock: %s", body)
+	}
+	f.checkHTTP(t, follower, "key", first, "first")
+
+	f.setClock(t, leader.Name, 0)
+	after := f.put(t, leader, "key", "after")
+	f.put(t, leader, "key", "last")
+	for _, m := range f.Members {
+		f.checkRead(t, m, "key", first, "first")
+		if got := f.ok(t, m, "get", "key", "--at", after); got != "after" {
+			t.Errorf("%s: got %q for a time after the correction", m.Name, got)
+		}
+	}
+
+	// The comparison of the clocks needs only a majority.
+	must(t, follower.Pause())
+	if status, body := f.send(t, leader, http.MethodGet, "/v1/keys/key?at="+after, ""); body != "after" {
+		t.Errorf("got %d and %q while a follower is paused", status, body)
+	}
+	must(t, follower.Resume())
 }
 
 // testEpisode works with the cluster while one clock is wrong, and checks the results after the
@@ -152,6 +232,9 @@ func (f *fixture) testEpisode(t *testing.T, role string, ahead time.Duration) {
 
 	f.setClock(t, machine, ahead)
 	during := f.put(t, m, name, "during")
+	for _, asked := range f.Members {
+		f.checkHTTP(t, asked, name, before, "before")
+	}
 	if role == "client" {
 		f.checkRead(t, m, name, "0s", "during")
 		_, stderr, err := f.run(m, "undo", "--prefix", name, "--at", "1s", "--dry-run")

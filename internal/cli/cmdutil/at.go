@@ -11,7 +11,6 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/history"
-	"github.com/concord-kv/concord/internal/api/clockdiff"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
 	"github.com/concord-kv/concord/internal/input/usererr"
@@ -44,22 +43,10 @@ func (p PastTime) Type() string { return "time" }
 // LocalTime returns t in the local time zone, with the name of the zone.
 func LocalTime(t time.Time) string { return pasttime.Format(t.Local()) }
 
-// RecordedRevision returns the revision that was current at the time p by the cluster's history.
-// It fails while the clocks differ, because a member cannot notice that its own one is still wrong.
-func (p PastTime) RecordedRevision(ctx context.Context, c *client.Client) (kv.Revision, error) {
-	ctx, clocks := clockdiff.Measure(ctx)
-	rev, err := c.RevisionAtTime(ctx, p.Time)
-	if err == nil && clocks.IsLarge() {
-		return 0, usererr.WithHint(kv.Errorf(kv.FailedPrecondition, "the time is ambiguous, because %v", clocks),
-			"Synchronize the clocks, or select the state by its revision.")
-	}
-	return rev, err
-}
-
 // Revision returns the revision that was current at the time p. If the cluster's history is
 // disabled or does not cover p, the result can be from a few seconds before p.
 func (p PastTime) Revision(ctx context.Context, c *client.Client) (kv.Revision, error) {
-	rev, err := p.RecordedRevision(ctx, c)
+	rev, err := c.RevisionAtTime(ctx, p.Time)
 	if errors.Is(err, kv.ErrHistoryDisabled) || errors.Is(err, kv.ErrHistoryGap) || kv.CodeOf(err) == kv.Unsupported {
 		rev, err = c.RevisionAgo(ctx, max(0, time.Since(p.Time)))
 	}

@@ -122,7 +122,7 @@ func (o *undoOptions) request(flags *pflag.FlagSet, args []string) (r history.Un
 
 func runUndo(ctx context.Context, env *cmdutil.Env, c *client.Client, o *undoOptions, r history.UndoRequest) (err error) {
 	if !o.to.at.IsZero() { // only the history knows the exact revision
-		if r.To, err = o.to.at.RecordedRevision(ctx, c); err != nil {
+		if r.To, err = c.RevisionAtTime(ctx, o.to.at.Time); err != nil {
 			return fmt.Errorf("read the state at %v: %w", o.to.at, err)
 		}
 		o.to.at.NoteSameSecond(ctx, c, env.Err, r.To)

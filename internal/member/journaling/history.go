@@ -134,6 +134,11 @@ func (s *Service) RangeAt(ctx context.Context, r kv.PastRange) (res kv.PastRange
 }
 
 func (s *Service) RevisionAtTime(ctx context.Context, t time.Time) (rev kv.Revision, err error) {
+	// A leader whose clock is still wrong confirms its own records. The check comes first, because
+	// callers also convert t with this clock if the history is disabled.
+	if err := s.host.CheckClock(ctx); err != nil {
+		return 0, err
+	}
 	err = s.query(ctx, kv.Strong, func() error {
 		subject := s.machine.Subject(s.host.Caller(ctx))
 		permitted, err := subject.Prefixes(false)
