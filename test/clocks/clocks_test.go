@@ -112,8 +112,8 @@ func (f *fixture) checkRead(t *testing.T, m *cluster.Member, key, at, want strin
 
 var blamesTime = regexp.MustCompile("clock|in the future")
 
-// checkHTTP is like checkRead for a caller that does not compare clocks. It also checks that an undo
-// fails if the read does.
+// checkHTTP is like checkRead for a caller that does not compare clocks. It also checks that an
+// undo fails if the read does.
 func (f *fixture) checkHTTP(t *testing.T, m *cluster.Member, key, at, want string) {
 	t.Helper()
 	status, body := f.send(t, m, http.MethodGet, "/v1/keys/"+key+"?at="+url.QueryEscape(at), "")
