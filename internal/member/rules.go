@@ -1,9 +1,7 @@
 package member
 
 import (
-	"bytes"
 	"context"
-	"slices"
 
 	"github.com/concord-kv/concord/internal/layout/queuekey"
 	"github.com/concord-kv/concord/internal/member/rules"
@@ -26,9 +24,10 @@ func (n *Node) checkRules(ctx context.Context, t *kv.Txn, size int64) (rules.Che
 		check.Allowance = machine.AnySize
 		return check, nil
 	}
-	if _, isJob := n.jobMemory(t, size); isJob {
+	work := queuekey.Classify(t)
+	if _, isJob := n.jobMemory(work, size); isJob {
 		check.Allowance = machine.WorksOnJob
-		if slices.ContainsFunc(t.Success, storesReason) {
+		if work.StoresReason {
 			check.Allowance = machine.StoresReason
 		}
 	}
@@ -45,17 +44,6 @@ func (n *Node) checkRules(ctx context.Context, t *kv.Txn, size int64) (rules.Che
 		}
 	})
 	return check, n.memory.Pace(ctx, prefix, size, func() bool { return shrinks(n.machine, t) })
-}
-
-// storesReason reports whether op stores the reason why a queue job has failed. Such a write is not
-// essential, so a full queue allows it less extra space than the writes that finish a job.
-func storesReason(op kv.Op) bool {
-	// Check whether op writes a value to a job's lock key (its claim). Even a worker's name counts
-	// as a failure reason here, because the worker can later overwrite the name with such a reason.
-	inClaim := len(op.Value) > 0 && bytes.HasSuffix(op.Key[:bytes.LastIndexByte(op.Key, '/')+1], []byte(queuekey.Claims))
-	withTTL := len(op.Value) > 0 && op.TTL > 0
-	hasText := inClaim || withTTL || bytes.HasSuffix(op.Key, []byte(queuekey.Reason))
-	return op.Kind == kv.OpPut && hasText
 }
 
 // shrinks reports whether the values that the transaction t writes are, in total, smaller than the

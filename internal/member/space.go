@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/concord-kv/concord/internal/keys/localfault"
+	"github.com/concord-kv/concord/internal/layout/queuekey"
 	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/internal/member/writepath"
 	"github.com/concord-kv/concord/internal/state/machine"
@@ -70,7 +71,7 @@ func (n *Node) checkSpace(ctx context.Context, t *kv.Txn, size int64) error {
 func (n *Node) acceptsWhenFull(ctx context.Context, t *kv.Txn, size int64) bool {
 	// Check whether the transaction processes an existing job of a work queue. Workers need such
 	// writes to empty their queues, even when the memory is full.
-	needed, isJob := n.jobMemory(t, size)
+	needed, isJob := n.jobMemory(queuekey.Classify(t), size)
 	if isJob && n.memory.Borrow(needed) {
 		return true
 	}

@@ -1,4 +1,5 @@
-// Package queuekey defines the keys of a work queue.
+// Package queuekey defines the keys of a work queue, and recognizes the transactions of its
+// workers.
 //
 // A job is stored in the key NAME/jobs/ENTRY. ENTRY has the form TIME-ID-DELIVERIES: the time at
 // which the job was added or its delay ends, the job ID, and the number of earlier deliveries.
