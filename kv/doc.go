@@ -1,7 +1,8 @@
 // Package kv defines the types that all parts of Concord share: the [Store]
 // interface, its requests and results, and the errors. The embedded member
 // (package concord) and the network client (package client) implement Store. The
-// package imports only the standard library and package observe.
+// package imports no other module. Of Concord, it imports package observe, and the
+// internal packages with which it words the health of a cluster.
 //
 // # Keys
 //
