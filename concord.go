@@ -9,8 +9,6 @@ import (
 	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/internal/member/access"
-	"github.com/concord-kv/concord/internal/member/backups"
-	"github.com/concord-kv/concord/internal/member/keyhost"
 	"github.com/concord-kv/concord/internal/registry"
 	"github.com/concord-kv/concord/internal/sys/logqueue"
 	"github.com/concord-kv/concord/kv"
@@ -61,16 +59,14 @@ var ErrClusterConflict = member.ErrClusterConflict
 // and does not expire. [kv.NewSecretToken] returns a new token, and [kv.ParseSecretToken] its ID.
 type Node struct {
 	serverMethods
-	backupHandle
-	keyHandle
+	memberHandle
 	wiringHandle
 	member   *member.Node
 	registry *registry.Registry
 }
 
 type (
-	backupHandle = backups.Handle
-	keyHandle    = keyhost.Handle
+	memberHandle = member.Handle
 	wiringHandle = wiring.Handle
 )
 
@@ -105,7 +101,7 @@ func Open(ctx context.Context, dir string, opts ...Option) (*Node, error) {
 	if err != nil {
 		return nil, errors.Join(err, n.Close())
 	}
-	node := &Node{serverMethods: n, backupHandle: n.Backups.Handle(), keyHandle: n.Keys.Handle(), member: n, registry: r}
+	node := &Node{serverMethods: n, memberHandle: member.NewHandle(n), member: n, registry: r}
 	node.wiringHandle = wiring.NewHandle(node, n)
 	return node, nil
 }

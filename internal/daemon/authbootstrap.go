@@ -16,7 +16,7 @@ import (
 	"github.com/concord-kv/concord/internal/diagnosis/logged"
 	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/layout/revokedkey"
-	"github.com/concord-kv/concord/internal/member/keyhost"
+	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
 	"github.com/concord-kv/concord/internal/text/textfile"
@@ -151,7 +151,7 @@ func (f *authBootstrap) addIfNew(ctx context.Context, id kv.TokenID) error {
 		return err
 	}
 	revoked := err == nil
-	known := keyhost.Of(f.node).Machine.AuthTables().KnowsToken(id)
+	known := member.Of(f.node).KnowsToken(id)
 	if !revoked && !known && !f.wasUsed(id) {
 		f.log.Warn("the token in --root-token-file does not exist in the cluster; adding it with the role root", "file", f.file, "token", id)
 		return f.node.EnsureRootToken(ctx, id)

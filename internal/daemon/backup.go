@@ -14,7 +14,7 @@ import (
 	"github.com/concord-kv/concord/internal/backup/schedule"
 	"github.com/concord-kv/concord/internal/daemon/process"
 	"github.com/concord-kv/concord/internal/input/usererr"
-	"github.com/concord-kv/concord/internal/member/backups"
+	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/internal/text/duration"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/server"
@@ -133,7 +133,7 @@ func parseWithUnit(text string) (time.Duration, error) {
 // task returns the function that creates the scheduled backups of node. As a side effect, task
 // makes node accept requests that change the backup schedule.
 func (s *backupSettings) task(node *concord.Node, log *slog.Logger) process.Task {
-	host := backups.HostOf(node)
+	host := member.Of(node).Backups()
 	own, err := s.schedule(host.Dir)
 	runner := &schedule.Runner{Host: host, Own: own, Logger: log, Open: func(location string) (destination.Store, error) {
 		return s.open(location, host.Dir, host.CheckSpace)

@@ -57,7 +57,8 @@ func (s Settings) ReportFailedStart(ctx context.Context, err error) {
 	if backup.InUse(cfg.Dir) {
 		cause = "another process has locked its data directory, and " + cause
 	}
-	member.ReportFailedStart(member.WithRelease(ctx, os.Getenv(process.ReleaseVariable)), cfg, cause)
+	cfg.Host = process.PodHost()
+	member.ReportFailedStart(ctx, cfg, cause)
 }
 
 // ReportIfStartHangs reports a failed start unless done is called soon. config is the settings

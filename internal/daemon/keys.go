@@ -12,7 +12,7 @@ import (
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/daemon/process"
 	"github.com/concord-kv/concord/internal/input/usererr"
-	"github.com/concord-kv/concord/internal/member/keyhost"
+	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/internal/setup"
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/internal/setup/rotation"
@@ -97,6 +97,6 @@ func (s *Settings) attachKeys(node *concord.Node, p *memberProcess) process.Task
 			return p.secure.GetCertificate(&tls.ClientHelloInfo{ServerName: certs.MemberName})
 		}
 	}
-	run := rotation.Attach(keyhost.Of(node), cfg)
+	run := rotation.Attach(member.Of(node).Keys(), cfg)
 	return func(ctx context.Context, _ *server.Server) error { return run(ctx) }
 }

@@ -8,20 +8,19 @@ import (
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/daemon/process"
 	"github.com/concord-kv/concord/internal/diagnosis/logged"
-	"github.com/concord-kv/concord/internal/layout/revokedkey"
-	"github.com/concord-kv/concord/internal/member/keyhost"
+	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/internal/sys/wakeup"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/server"
 )
 
-// maxRevocations limits the cost of keys that clients have put below [revokedkey.Prefix].
+// maxRevocations limits the cost of keys that clients have put among the records of revocations.
 const maxRevocations = 10_000
 
 // revocations creates each deleted key of package revokedkey again. Otherwise a deletion of all
 // keys would let a new member add a revoked token from its --root-token-file.
 //
-// It reads the state directly, because the metrics would attribute a watch or a read to a client.
+// It reads through [member.Door], because the metrics would attribute a watch or a read to a client.
 type revocations struct {
 	node   *concord.Node
 	log    *slog.Logger
@@ -42,7 +41,7 @@ func (s *Settings) revocationsTask(node *concord.Node, log *slog.Logger) process
 
 func (r *revocations) run(ctx context.Context) {
 	for {
-		authChanged := keyhost.Of(r.node).Machine.AuthChanged() // a revocation follows its record
+		authChanged := member.Of(r.node).AuthChanged() // a revocation follows its record
 		r.remember()
 		r.restoreMissing(ctx)
 		select {
@@ -55,13 +54,8 @@ func (r *revocations) run(ctx context.Context) {
 }
 
 func (r *revocations) remember() {
-	view := keyhost.Of(r.node).Machine.View()
-	defer view.Close()
-	prefix := []byte(revokedkey.Prefix)
-	all := kv.Range{Key: prefix, End: kv.Prefix(prefix), KeysOnly: true, NoCount: true, Limit: maxRevocations}
-	res, _ := view.Range(&all) // fails only after the member has stopped
-	for _, k := range res.KVs {
-		if key := string(k.Key); revokedkey.Is(key) && len(r.seen) < maxRevocations {
+	for _, key := range member.Of(r.node).Revocations(maxRevocations) {
+		if len(r.seen) < maxRevocations {
 			r.seen[key] = true
 		}
 	}
@@ -69,7 +63,7 @@ func (r *revocations) remember() {
 
 func (r *revocations) restoreMissing(ctx context.Context) {
 	for key := range r.seen { // the order has no effect
-		if _, exists := keyhost.Of(r.node).Machine.Get([]byte(key)); exists {
+		if member.Of(r.node).HasRevocation(key) {
 			continue
 		}
 		res, err := r.node.Txn(ctx, kv.Txn{

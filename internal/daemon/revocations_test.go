@@ -10,7 +10,7 @@ import (
 
 	"github.com/concord-kv/concord/concordtest"
 	"github.com/concord-kv/concord/internal/layout/revokedkey"
-	"github.com/concord-kv/concord/internal/member/keyhost"
+	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -31,7 +31,7 @@ func TestMembersRestoreEachRevocationOnce(t *testing.T) {
 			go func() { must(nil, s.revocationsTask(cluster.Node(i), logger)(ctx, nil)) }()
 		}
 		time.Sleep(time.Second)
-		if n := keyhost.Of(node).Machine.WatcherCount(); n != 0 {
+		if n := member.Of(node).Keys().Machine.WatcherCount(); n != 0 {
 			t.Errorf("the metrics show %d watches without a client", n)
 		}
 		for range 2 {

@@ -14,7 +14,6 @@ import (
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/daemon/process"
 	"github.com/concord-kv/concord/internal/diagnosis/startnote"
-	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/internal/sys/logqueue"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/server"
@@ -119,10 +118,11 @@ func (p *memberProcess) run(ctx context.Context, s Settings) (again bool, err er
 	if err != nil {
 		return false, err
 	}
+	var guessed []string
 	if s.Cluster.JoinOnly && len(s.Cluster.Advertise) == 0 {
 		if addrs := s.JoinedPeerAddrs(s.Cluster.Join); reachesNetwork(addrs) {
 			s.Cluster.Advertise = addrs
-			ctx = member.WithGuessedAddrs(ctx, addrs)
+			guessed = addrs
 		}
 	}
 	opts, err := s.nodeOptions(p.log)
@@ -139,7 +139,7 @@ func (p *memberProcess) run(ctx context.Context, s Settings) (again bool, err er
 	}
 	m := process.Member{
 		Dir: s.DataDir, Options: append(opts, concord.ClientAddrs(s.Advertise...)), Server: cfg, Limits: s.Limits, Traces: &traces,
-		SharesProcess: s.embedded, NextStartFault: s.nextStartFault,
+		SharesProcess: s.embedded, NextStartFault: s.nextStartFault, GuessedAddrs: guessed,
 	}
 	if p.app != nil {
 		p.app.forgetStart()

@@ -24,19 +24,6 @@ type wildcards struct {
 	provisional []netip.AddrPort
 }
 
-type guessKey struct{}
-
-// WithGuessedAddrs tells [Open] that the program has chosen these advertised peer addresses, and
-// not an operator. The member replaces them if they do not work.
-func WithGuessedAddrs(ctx context.Context, addrs []string) context.Context {
-	return context.WithValue(ctx, guessKey{}, addrs)
-}
-
-func guessedAddrs(ctx context.Context) []string {
-	addrs, _ := ctx.Value(guessKey{}).([]string)
-	return addrs
-}
-
 func newWildcards(h Hooks) *wildcards {
 	w := &wildcards{advertise: h.Advertise, replaced: map[string][]string{}}
 	if w.advertise == nil {

@@ -68,11 +68,10 @@ type Config struct {
 	OperatorManaged bool
 	JoinExisting    bool
 
+	Host  Host
 	Hooks Hooks
 
 	newDiscovery func(discovery.Config) (*discovery.Discovery, error) // set by SetClusterName
-	release      release                                              // see WithRelease
-	podNode      string                                               // see Process.Node
 }
 
 // TLSConfig configures TLS between members. The zero value means that the cluster secret is used,

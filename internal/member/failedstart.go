@@ -81,7 +81,6 @@ func tellBeforeStart(ctx context.Context, cfg Config, addrs []string, request an
 	}
 	cfg.Logger = slog.New(slog.DiscardHandler)
 	cfg.Observers = nil
-	cfg.release, _ = ctx.Value(releaseKey{}).(release)
 	n := newNode(cfg)
 	defer n.resolver.Close()
 	if n.initSecurity() != nil {

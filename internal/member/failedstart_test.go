@@ -45,7 +45,8 @@ func TestOthersLearnWhyAMemberHasStopped(t *testing.T) {
 	c := newTestClusterOn(t, realNetwork{t}, 3, slowElections())
 	c.openAll()
 	c.close(2)
-	ctx, stop := context.WithCancel(WithProcess(t.Context(), Process{Shared: true, NextStartFault: func() string { return "no secret" }}))
+	process := &Process{Shared: true, NextStartFault: func() string { return "no secret" }}
+	ctx, stop := context.WithCancel(WithHost(t.Context(), Host{Process: process}))
 	defer stop()
 	c.nodes[2] = succeeds[*Node](t)(openWith(ctx, c.dirs[2], c.options(2)...))
 	c.waitReady(2)

@@ -88,7 +88,7 @@ func defaultName(listen net.Addr) string {
 const unixPrefix = "unix://"
 
 func (n *Node) dialPeer(ctx context.Context, addr string) (net.Conn, error) {
-	return n.peerTLS.Dial(ctx, n.cfg.release.ownAddr(addr), n.dialHost)
+	return n.peerTLS.Dial(ctx, n.cfg.Host.Release.ownAddr(addr), n.dialHost)
 }
 
 // dialHost opens a connection without TLS. Its timeout is short, because TCP resends a lost SYN
@@ -123,7 +123,7 @@ func (n *Node) awaitLookup(ctx context.Context, addr string) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*peercall.Timeout(n.cfg.ElectionTimeout))
 	defer cancel()
-	return n.resolver.Await(ctx, n.cfg.release.ownAddr(addr))
+	return n.resolver.Await(ctx, n.cfg.Host.Release.ownAddr(addr))
 }
 
 func dialAddr(ctx context.Context, addr string) (net.Conn, error) {

@@ -20,7 +20,7 @@ func TestNodeWithMajorityIsReported(t *testing.T) {
 				timing := f.timing
 				f.timing = func(c *Config) {
 					timing(c)
-					c.podNode = strings.Split(nodes, ",")[c.Name[1]-'1']
+					c.Host.PodNode = strings.Split(nodes, ",")[c.Name[1]-'1']
 				}
 				f.open(0, 1, 2)
 				f.open(3)

@@ -27,11 +27,8 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 			cfg.Hooks.Files = files
 		}
 	}
-	if p, ok := ctx.Value(processKey{}).(Process); ok {
-		cfg.podNode = p.Node
-	}
-	if r, ok := ctx.Value(releaseKey{}).(release); ok {
-		cfg.release = r
+	if host, ok := ctx.Value(hostKey{}).(Host); ok {
+		cfg.Host = host
 	}
 	if err := cfg.validate(); err != nil {
 		return nil, fmt.Errorf("open member: %w", err)
@@ -86,7 +83,7 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 	if err := n.initSecurity(); err != nil {
 		return nil, err
 	}
-	n.wildcards.recordGuess(guessedAddrs(ctx))
+	n.wildcards.recordGuess(cfg.Host.GuessedAddrs)
 	n.cfg.ClientAddrs, err = n.wildcards.replace(cfg.ClientAddrs...)
 	if err != nil {
 		return nil, err
@@ -133,7 +130,7 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 	// 4. Form or join a cluster if the member has none. Then read the snapshot and the log.
 	id, members, err := n.enterCluster(ctx, id, peers)
 	if err == nil {
-		reportLoading(ctx)
+		cfg.reportLoading()
 		err = n.openState(id)
 	}
 	if kv.CodeOf(err) == kv.DataLoss { // damage is a new fact, so step 2 is repeated

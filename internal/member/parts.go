@@ -47,7 +47,7 @@ func (n *Node) newAccess() *access.Access {
 
 func (n *Node) newReporter(cluster kv.ClusterID) *reports.Reporter {
 	return reports.New(reports.Host{
-		ID: n.id, Cluster: cluster, Name: n.cfg.Name, Zone: n.cfg.Zone, Dir: n.cfg.Dir, Version: Version, Node: n.cfg.podNode,
+		ID: n.id, Cluster: cluster, Name: n.cfg.Name, Zone: n.cfg.Zone, Dir: n.cfg.Dir, Version: Version, Node: n.cfg.Host.PodNode,
 		OperatorManaged: n.cfg.OperatorManaged, ElectionTimeout: n.cfg.ElectionTimeout, Done: n.done,
 		Machine: n.machine, Replica: n.replica, Transport: n.transport, WAL: n.wal, Memory: n.memory,
 		Events: n.events, Counters: n.counters, Watches: n.watches, Peers: n.peerClient(),

@@ -23,19 +23,10 @@ type Process struct {
 	NextStartFault func() string
 	// OnLoading is called before the member reads its snapshot and its log. It can be nil.
 	OnLoading func()
-	// Node is the Kubernetes node on which the process runs, or "".
-	Node string
 }
 
-type processKey struct{}
-
-// WithProcess returns a context for [Open]. ctx must end when the process is asked to stop.
-func WithProcess(ctx context.Context, p Process) context.Context {
-	return context.WithValue(ctx, processKey{}, p)
-}
-
-func reportLoading(ctx context.Context) {
-	if p, _ := ctx.Value(processKey{}).(Process); p.OnLoading != nil {
+func (c *Config) reportLoading() {
+	if p := c.Host.Process; p != nil && p.OnLoading != nil {
 		p.OnLoading()
 	}
 }
@@ -43,7 +34,7 @@ func reportLoading(ctx context.Context) {
 // reportIfDiskHangs reports a failed start unless done is called soon.
 func reportIfDiskHangs(ctx context.Context, cfg Config) (done func()) {
 	const limit = 10 * time.Second
-	if ctx.Value(processKey{}) == nil {
+	if cfg.Host.Process == nil {
 		return func() {}
 	}
 	timer := time.AfterFunc(limit, func() {
@@ -55,8 +46,8 @@ func reportIfDiskHangs(ctx context.Context, cfg Config) (done func()) {
 // watchProcess reports a crash of the previous process, and prepares the report about this one. It
 // must precede the loading of the data, during which a member without enough memory crashes again.
 func (n *Node) watchProcess(ctx context.Context, id uint64) {
-	p, ok := ctx.Value(processKey{}).(Process)
-	if !ok {
+	p := n.cfg.Host.Process
+	if p == nil {
 		return
 	}
 	n.closing.announce = func() {
@@ -88,7 +79,7 @@ func (n *Node) watchProcess(ctx context.Context, id uint64) {
 	}
 	cfg := n.cfg
 	n.background("crash report", func(ctx context.Context) {
-		tellBeforeStart(context.WithValue(ctx, releaseKey{}, cfg.release), cfg, doctor.LastPeerAddrs(cfg.Dir).Voters, notice)
+		tellBeforeStart(ctx, cfg, doctor.LastPeerAddrs(cfg.Dir).Voters, notice)
 	})
 }
 
@@ -100,7 +91,7 @@ func stopSignal(ctx context.Context) string {
 
 // announceStop tells the connected voters that the member stops on request. It adds a fault of its
 // files, because a start without the settings or the secret can authenticate no report.
-func (n *Node) announceStop(p Process, signal string) {
+func (n *Node) announceStop(p *Process, signal string) {
 	limit := peercall.Unit(n.cfg.ElectionTimeout) / 2
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()

@@ -86,7 +86,7 @@ func (n *Node) publishEntry(ctx context.Context) error {
 // at no other, unless it is that of the Helm release from which this one was copied.
 func (n *Node) operatorOwnsAddr() bool {
 	listed := n.listedAddrs(n.id)
-	isOwn := len(listed) > 0 && !slices.ContainsFunc(listed, n.cfg.release.isForeign)
+	isOwn := len(listed) > 0 && !slices.ContainsFunc(listed, n.cfg.Host.Release.isForeign)
 	return n.cfg.OperatorManaged && len(n.machine.Members()) > 1 && isOwn
 }
 

@@ -10,25 +10,14 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// release identifies one installation of the Helm chart by the DNS domain of its pods,
+// Release identifies one installation of the Helm chart by the DNS domain of its pods,
 // NAME-headless.NAMESPACE.svc. It is empty if the member was not installed with the chart.
 //
 // A copy of the volumes in another namespace has the IDs, the keys and the stored addresses of the
 // original. A member therefore connects only to the pods of its own release. The transport also
 // compares the releases, because a pod of the copy can get an IP address that a DNS cache still
 // lists for the original.
-type release string
-
-type releaseKey struct{}
-
-// WithRelease returns a context that tells [Open] the DNS domain of the member's Helm release. The
-// member then accepts only pods in this domain as peers. An empty domain has no effect.
-//
-// Unless [Config.OperatorManaged] is set, the caller must register a backup scheduler after Open.
-// The member needs it to pause backups if the cluster was cloned from another release.
-func WithRelease(ctx context.Context, domain string) context.Context {
-	return context.WithValue(ctx, releaseKey{}, release(domain))
-}
+type Release string
 
 // podHost matches the host name of a pod of any Helm release. The capturing group is the ordinal
 // number of the pod.
@@ -36,7 +25,7 @@ var podHost = regexp.MustCompile(`[-a-z0-9]+-(\d+)\.[-a-z0-9]+-headless\.[-a-z0-
 
 // ownAddr rewrites a pod's address or URL so that it points into the Helm release r. The pod's
 // number is kept: pod 2 of another release becomes pod 2 of r.
-func (r release) ownAddr(addr string) string {
+func (r Release) ownAddr(addr string) string {
 	if r == "" {
 		return addr
 	}
@@ -45,13 +34,13 @@ func (r release) ownAddr(addr string) string {
 }
 
 // isForeign reports whether addr names a pod of another Helm release than r.
-func (r release) isForeign(addr string) bool { return r.ownAddr(addr) != addr }
+func (r Release) isForeign(addr string) bool { return r.ownAddr(addr) != addr }
 
 // isNewCopy reports whether this cluster was just cloned from the volumes of another Helm release,
 // and must pause its scheduled backups.
 func (n *Node) isNewCopy() bool {
 	// With OperatorManaged (the Helm chart's "etcd" mode), there are no scheduled backups to pause.
-	if n.cfg.release == "" || n.cfg.OperatorManaged {
+	if n.cfg.Host.Release == "" || n.cfg.OperatorManaged {
 		return false
 	}
 	voters, foreign := 0, 0
@@ -60,7 +49,7 @@ func (n *Node) isNewCopy() bool {
 			continue
 		}
 		voters++
-		if slices.ContainsFunc(m.PeerAddrs, n.cfg.release.isForeign) {
+		if slices.ContainsFunc(m.PeerAddrs, n.cfg.Host.Release.isForeign) {
 			foreign++
 		}
 	}
@@ -73,7 +62,7 @@ func (n *Node) isNewCopy() bool {
 // the Helm release r. This matters in a cluster that was cloned from the volumes of another
 // release. Members that have not started yet are still listed with their old addresses. These would
 // lead clients to the original cluster.
-func (r release) withOwnClientAddrs(members []kv.Member) []kv.Member {
+func (r Release) withOwnClientAddrs(members []kv.Member) []kv.Member {
 	members = slices.Clone(members)
 	for i := range members {
 		addrs := slices.Clone(members[i].ClientAddrs)
@@ -88,7 +77,7 @@ func (r release) withOwnClientAddrs(members []kv.Member) []kv.Member {
 // Members returns the member list, with linearizable consistency.
 func (n *Node) Members(ctx context.Context) ([]kv.Member, error) {
 	members, err := n.Membership.Members(ctx)
-	return n.cfg.release.withOwnClientAddrs(members), err
+	return n.cfg.Host.Release.withOwnClientAddrs(members), err
 }
 
 // Follow yields the cluster's membership after each change.
@@ -99,7 +88,7 @@ func (n *Node) Members(ctx context.Context) ([]kv.Member, error) {
 func (n *Node) Follow(ctx context.Context) iter.Seq[kv.MembershipView] {
 	return func(yield func(kv.MembershipView) bool) {
 		for view := range n.Reporter.Follow(ctx) {
-			view.Members = n.cfg.release.withOwnClientAddrs(view.Members)
+			view.Members = n.cfg.Host.Release.withOwnClientAddrs(view.Members)
 			if !yield(view) {
 				return
 			}

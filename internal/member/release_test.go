@@ -12,7 +12,7 @@ import (
 )
 
 func TestOwnAddr(t *testing.T) {
-	const r = release("db-2-headless.drill.svc")
+	const r = Release("db-2-headless.drill.svc")
 	for addr, want := range map[string]string{
 		"db-2-1.db-2-headless.drill.svc:2380":                 "db-2-1.db-2-headless.drill.svc:2380",
 		"db-2-10.db-2-headless.prod.svc:2380":                 "db-2-10.db-2-headless.drill.svc:2380",
@@ -23,7 +23,7 @@ func TestOwnAddr(t *testing.T) {
 		if got := r.ownAddr(addr); got != want {
 			t.Errorf("%s: got %s, want %s", addr, got, want)
 		}
-		if got := release("").ownAddr(addr); got != addr {
+		if got := Release("").ownAddr(addr); got != addr {
 			t.Errorf("%s outside of a release: got %s", addr, got)
 		}
 	}
@@ -38,7 +38,7 @@ func pods(c *testCluster, namespace string, dns map[string]string) Option {
 		dns[addrs[c.name(i)]] = listeners[c.name(i)]
 	}
 	return func(cfg *Config) {
-		cfg.release = release("db-headless." + namespace + ".svc")
+		cfg.Host.Release = Release("db-headless." + namespace + ".svc")
 		cfg.Peers, cfg.ClientAddrs = addrs, []string{strings.Replace(addrs[cfg.Name], "2380", "2379", 1)}
 		cfg.Hooks.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
 			if !strings.Contains(addr, namespace) {

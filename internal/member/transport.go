@@ -19,7 +19,7 @@ func (n *Node) newTransport(id memberfile.File, l net.Listener, h *peerHandler) 
 	const overhead = 8 << 20
 	unit := peercall.Unit(n.cfg.ElectionTimeout)
 	return transport.New(transport.Config{
-		ID: id.ID, Cluster: id.ClusterID, Scope: string(n.cfg.release), Listener: l, Handler: h, Logger: n.log,
+		ID: id.ID, Cluster: id.ClusterID, Scope: string(n.cfg.Host.Release), Listener: l, Handler: h, Logger: n.log,
 		HandshakeFailed: n.record.RefusedPeer,
 		RoundTrip: func(peer uint64, took time.Duration) {
 			n.counters.RoundTrips.Add(peer, took)

@@ -18,7 +18,7 @@ import (
 	"github.com/concord-kv/concord/internal/backup/destination"
 	"github.com/concord-kv/concord/internal/backup/schedule"
 	"github.com/concord-kv/concord/internal/cluster/memnet"
-	"github.com/concord-kv/concord/internal/member/backups"
+	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/internal/member/testhooks"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/internal/sys/dialhook"
@@ -130,7 +130,7 @@ func (c *cluster) serve(m *machine, endpoint string) {
 	}
 	srv, err := server.New(m.Node, m.Node, cfg)
 	c.must("create a server", err)
-	host := backups.HostOf(m.Node)
+	host := member.Of(m.Node).Backups()
 	runner := &schedule.Runner{
 		Host: host, Logger: c.logger(m),
 		Open: func(string) (destination.Store, error) { return c.store, nil },

@@ -105,8 +105,8 @@ var mayImport = map[string]string{
 		"internal/layout/trust internal/member/keyhost internal/storage/...",
 	"internal/input": helpers + "kv internal/input/... internal/config/keyfiles",
 	"internal/daemon": helpers + ". kv client schema server internal/daemon/... internal/input/... internal/backup/... internal/setup/... " +
-		"internal/cluster/discovery internal/config/configfile internal/layout/revokedkey internal/member internal/member/backups " +
-		"internal/member/keyhost internal/member/peercall internal/server/pages internal/telemetry/tracing internal/diagnosis/startnote",
+		"internal/cluster/discovery internal/config/configfile internal/layout/revokedkey internal/member " +
+		"internal/member/peercall internal/server/pages internal/telemetry/tracing internal/diagnosis/startnote",
 	"internal/cli": anyStore + ". client coord docs history schema service server internal/cli/... internal/config/... " +
 		"internal/setup/... internal/api/dnsapi internal/api/wire internal/backup/... internal/cluster/discovery internal/cluster/secret " +
 		"internal/daemon/... internal/input/... internal/member internal/registry/target internal/storage/vfs internal/telemetry/tracing " +

@@ -12,7 +12,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/backup/destination"
 	"github.com/concord-kv/concord/internal/backup/series"
-	"github.com/concord-kv/concord/internal/member/backups"
+	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/kv"
 )
@@ -92,7 +92,7 @@ func TestSnapshotsKeepEntriesThatAwaitUpload(t *testing.T) {
 		for i := range 3 {
 			time.Sleep(f.cfg.UploadInterval)
 			f.put("k", fmt.Sprint(i))
-			_, err := backups.HostOf(f.leader()).Snapshot(t.Context())
+			_, err := member.Of(f.leader()).Backups().Snapshot(t.Context())
 			must(t, err)
 		}
 		f.store.down.Store(false)

@@ -21,7 +21,7 @@ import (
 	"github.com/concord-kv/concord/internal/backup/archive"
 	"github.com/concord-kv/concord/internal/backup/destination"
 	"github.com/concord-kv/concord/internal/backup/series"
-	"github.com/concord-kv/concord/internal/member/backups"
+	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/poll"
 )
@@ -109,7 +109,7 @@ func (f *fixture) run(members ...int) {
 	for _, i := range members {
 		ctx, cancel := context.WithCancel(context.Background())
 		var group sync.WaitGroup
-		cfg, host := f.cfg, Member(backups.HostOf(f.Node(i)))
+		cfg, host := f.cfg, Member(member.Of(f.Node(i)).Backups())
 		if f.wrap != nil {
 			host = f.wrap(host)
 		}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/backup/series"
-	"github.com/concord-kv/concord/internal/member/backups"
+	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -113,7 +113,7 @@ func TestFreeingDiskSpaceStartsNoBranch(t *testing.T) {
 	withUploads(t, func(t *testing.T, f *fixture) {
 		time.Sleep(f.cfg.UploadInterval)
 		for range 2 { // the first call only removes the older snapshot
-			must(t, backups.HostOf(f.leader()).Replica.FreeDiskSpace(t.Context()))
+			must(t, member.Of(f.leader()).Backups().Replica.FreeDiskSpace(t.Context()))
 			synctest.Wait()
 		}
 		f.stop[0]()

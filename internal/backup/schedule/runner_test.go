@@ -19,7 +19,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/backup/destination"
 	"github.com/concord-kv/concord/internal/backup/series"
-	"github.com/concord-kv/concord/internal/member/backups"
+	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/logtest"
 )
@@ -37,7 +37,7 @@ func (f *fixture) startRunner(i int, own kv.BackupSchedule, storage destination.
 	if f.stop[i] != nil {
 		f.stop[i]()
 	}
-	host := backups.HostOf(f.Node(i))
+	host := member.Of(f.Node(i)).Backups()
 	r := &Runner{
 		Host: host, Own: own, Logger: f.cfg.Logger, UploadInterval: f.cfg.UploadInterval,
 		Open: func(location string) (destination.Store, error) { return mounted{storage, location}, nil },
@@ -365,11 +365,11 @@ func (slowParent) AfterFunc(func()) func() bool { return func() bool { return tr
 func TestRunnerUploadsBeforeStop(t *testing.T) {
 	withFixture(t, 1, func(t *testing.T, f *fixture) {
 		r := &Runner{
-			Host: backups.HostOf(f.Node(0)), Own: f.settings(), Logger: f.cfg.Logger, UploadInterval: 5 * time.Second,
+			Host: member.Of(f.Node(0)).Backups(), Own: f.settings(), Logger: f.cfg.Logger, UploadInterval: 5 * time.Second,
 			Open: func(string) (destination.Store, error) { return f.store, nil },
 		}
 		r.Own.Interval = time.Hour
-		backups.HostOf(f.Node(0)).SetScheduler(r)
+		member.Of(f.Node(0)).Backups().SetScheduler(r)
 		ctx, cancel := context.WithCancel(t.Context())
 		var group sync.WaitGroup
 		group.Go(func() { r.Run(slowParent{ctx}) })

@@ -17,7 +17,7 @@ import (
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/backup/archive"
 	"github.com/concord-kv/concord/internal/backup/series"
-	"github.com/concord-kv/concord/internal/member/backups"
+	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -239,7 +239,7 @@ func TestRestoredClusterKeepsProductionBackups(t *testing.T) {
 				}
 			}
 		}()
-		Run(ctx, backups.HostOf(node), cfg)
+		Run(ctx, member.Of(node).Backups(), cfg)
 		if got := f.series(); !slices.Equal(got.Fulls, production.Fulls) || !slices.Equal(got.Logs, production.Logs) {
 			t.Errorf("got the objects %+v, want %+v", got, production)
 		}

@@ -38,6 +38,8 @@ type Member struct {
 	SharesProcess bool
 	// NextStartFault is the same as in [member.Process].
 	NextStartFault func() string
+	// GuessedAddrs is the same as in [member.Host].
+	GuessedAddrs []string
 }
 
 // Run opens the member, and serves clients until ctx ends or the member stops. It reports the state
@@ -127,11 +129,16 @@ func (m *Member) startTraces(ctx context.Context) (flush func(), err error) {
 }
 
 // ReleaseVariable is the environment variable with the DNS domain of the pods of a Helm release;
-// see [member.WithRelease]. 'concord pod run' sets it.
+// see [member.Release]. 'concord pod run' sets it.
 const ReleaseVariable = "POD_RELEASE_DOMAIN"
 
 // nodeVariable is the environment variable with the Kubernetes node of the pod. The chart sets it.
 const nodeVariable = "POD_NODE"
+
+// PodHost returns what the environment of a Kubernetes pod says about the host of a member.
+func PodHost() member.Host {
+	return member.Host{PodNode: os.Getenv(nodeVariable), Release: member.Release(os.Getenv(ReleaseVariable))}
+}
 
 // open starts the member and waits until it is ready. Meanwhile, the health endpoints and the
 // systemd status show what the member is waiting for.
@@ -143,11 +150,13 @@ func (m *Member) open(ctx context.Context, sd *Systemd) (*concord.Node, error) {
 	for _, l := range m.Server.Listeners {
 		opts = append(opts, concord.ExcludeFromHealthChecks(l.Addr().String()))
 	}
-	ctx = member.WithProcess(ctx, member.Process{
-		Shared: m.SharesProcess, NextStartFault: m.NextStartFault, Node: os.Getenv(nodeVariable),
+	host := PodHost()
+	host.GuessedAddrs = m.GuessedAddrs
+	host.Process = &member.Process{
+		Shared: m.SharesProcess, NextStartFault: m.NextStartFault,
 		OnLoading: func() { starting.SetReason("reading the snapshot and the log in the data directory") },
-	})
-	node, err := concord.Open(member.WithRelease(ctx, os.Getenv(ReleaseVariable)), m.Dir, opts...)
+	}
+	node, err := concord.Open(member.WithHost(ctx, host), m.Dir, opts...)
 	if err != nil {
 		return nil, err
 	}

@@ -61,22 +61,6 @@ type Host struct {
 	service atomic.Pointer[Service]
 }
 
-// Handle gives internal packages access to a [Host] without exposing it in the public API. A public
-// type embeds a Handle, and so implements [Owner] without an exported method.
-type Handle struct{ host *Host }
-
-func (h Handle) keyHost() *Host { return h.host }
-
-// Handle returns the handle of h.
-func (h *Host) Handle() Handle { return Handle{host: h} }
-
-// Owner is a member whose [Host] can be obtained with [Of]. Types such as concord.Node implement
-// Owner by embedding a [Handle].
-type Owner interface{ keyHost() *Host }
-
-// Of returns the host of a member.
-func Of(node Owner) *Host { return node.keyHost() }
-
 // Attach makes the member pass all requests about its cryptographic keys to s.
 func (h *Host) Attach(s Service) { h.service.Store(&s) }
 
