@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"io/fs"
@@ -20,19 +21,29 @@ import (
 const manualHelp = `Print a page of the manual of this version, in Markdown. Without PAGE, list the pages.
 
 PAGE is a name from that list, or the target of a link in a page. You can omit the
-directory if only one page has the name.`
+directory if only one page has the name.
+
+--search lists the sections that contain a word or the text of an error. It ignores case
+and punctuation. If no section has the words in their order, it lists those with all words.`
 
 func newManualCommand(std cmdutil.Streams) *cobra.Command {
-	return &cobra.Command{
+	var search string
+	cmd := &cobra.Command{
 		Use:     "manual [PAGE]",
-		Short:   "Print a page of the manual, or list the pages",
+		Short:   "Print a page of the manual, or list or search the pages",
 		Long:    manualHelp,
-		Example: "  concord manual\n  concord manual start/tutorial | less",
+		Example: "  concord manual\n  concord manual start/tutorial | less\n  concord manual --search 'space exceeded'",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
 			pages, err := readPages(docs.Pages)
 			if err != nil {
 				return err
+			}
+			if search != "" && len(args) > 0 {
+				return usererr.Usage(errors.New("--search accepts no PAGE"), "Put several words in quotes.")
+			}
+			if search != "" {
+				return searchPages(std.Out, pages, search)
 			}
 			if len(args) == 0 {
 				return listPages(std.Out, pages)
@@ -41,11 +52,13 @@ func newManualCommand(std cmdutil.Streams) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			_, err = io.WriteString(std.Out, hiddenLines.ReplaceAllString(page.text, ""))
+			_, err = io.WriteString(std.Out, page.visibleText())
 			return err
 		},
 		ValidArgsFunction: completePage,
 	}
+	cmd.Flags().StringVar(&search, "search", "", "list the sections that contain these words")
+	return cmd
 }
 
 // hiddenLines matches the comments in a page, which contain instructions for tests and generators.
@@ -56,6 +69,8 @@ type manualPage struct {
 	name string // the path without .md, for example guides/restore
 	text string
 }
+
+func (p manualPage) visibleText() string { return hiddenLines.ReplaceAllString(p.text, "") }
 
 func (p manualPage) title() string {
 	firstLine, _, _ := strings.Cut(p.text, "\n")
@@ -83,16 +98,22 @@ func readPages(files fs.FS) (pages []manualPage, err error) {
 	return pages, err
 }
 
-// listPages prints the names and titles of the manual pages. The introductory pages come first,
-// then the guides, and then the reference.
-func listPages(out io.Writer, pages []manualPage) error {
-	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+// listedPages returns the pages for users: the introductory ones, the guides, and the reference.
+func listedPages(pages []manualPage) (listed []manualPage) {
 	for _, part := range []string{"start", "guides", "reference"} {
 		for _, page := range pages {
 			if page.isListed() && path.Dir(page.name) == part {
-				fmt.Fprintf(table, "%s\t%s\n", page.name, page.title())
+				listed = append(listed, page)
 			}
 		}
+	}
+	return listed
+}
+
+func listPages(out io.Writer, pages []manualPage) error {
+	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+	for _, page := range listedPages(pages) {
+		fmt.Fprintf(table, "%s\t%s\n", page.name, page.title())
 	}
 	return table.Flush()
 }

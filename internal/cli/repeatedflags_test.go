@@ -23,7 +23,7 @@ var (
 		compare-user etcd-user exec format gossip-addr id log-format log-level memory-limit metrics-addr metrics-endpoint metrics-protocol name
 		mode message on-lost order output owner peer-addr rate-limit s3-endpoint s3-region secret separator signal sort tls-min-version tls-server-name token trace-endpoint
 		trace-protocol trace-sample user value
-		interval keep-all report secret-name tls-name ca-name previous-name
+		interval keep-all report search secret-name tls-name ca-name previous-name
 		check-method check-server-name datacenter dns-datacenter left-delimiter right-delimiter reason`)
 )
 
