@@ -21,6 +21,15 @@ start_cluster() (
 	concord put greeting hello
 )
 
+# etcd_member runs one of three members of 'concord etcd', with the ports N2379 and N2380:
+# etcd_member N [FLAG]...
+etcd_member() {
+	local url=http://127.0.0.1:
+	concord etcd --name "n$1" --data-dir "e$1" --initial-cluster "n1=${url}12380,n2=${url}22380,n3=${url}32380" \
+		--listen-client-urls "$url${1}2379" --advertise-client-urls "$url${1}2379" \
+		--listen-peer-urls "$url${1}2380" --initial-advertise-peer-urls "$url${1}2380" "${@:2}"
+}
+
 # go runs in the checkout. With $CONCORD, it builds nothing.
 go() {
 	case $1,${MANUAL_PREBUILT:+prebuilt} in
