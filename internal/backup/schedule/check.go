@@ -13,6 +13,12 @@ import (
 	"github.com/concord-kv/concord/internal/sys/backoff"
 )
 
+// While listings of the destination fail, uploads continue, and nothing is deleted. A new leader
+// needs one listing before it uploads, because it must know whose backups the destination has. If
+// an object that the newest state needs is missing or has the wrong size, a full backup follows.
+// After a failed download, only the download is repeated, and a full backup replaces no older one
+// until it is verified.
+
 const (
 	// objectsPerPage is the number of names that one request to S3 returns.
 	objectsPerPage = 1000

@@ -51,7 +51,9 @@ type Host struct {
 	scheduler atomic.Pointer[Scheduler]
 }
 
-// LogHold tells the replica which log entries await their upload.
+// LogHold tells the replica which log entries await their upload. The leader retains them like
+// those for a slow follower, unless its disk is full. Followers keep only the entries since their
+// second newest snapshot, so a new leader can lack entries that were never uploaded.
 type LogHold struct{ index atomic.Uint64 }
 
 // NeededIndex returns the index of the first entry that awaits its upload, or 0.

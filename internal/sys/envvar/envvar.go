@@ -49,7 +49,7 @@ var (
 	Fence          = define("CONCORD_FENCE")
 	LockMembers    = define("CONCORD_LOCK_MEMBERS")
 	OncePer        = define("CONCORD_ONCE_PER")
-	StartID        = define("CONCORD_START_ID")
+	StartID        = define("CONCORD_START_ID") // shows lock --once-per that it is repeated
 	JobID          = define("CONCORD_JOB_ID")
 	JobAttempt     = define("CONCORD_JOB_ATTEMPT")
 	Service        = define("CONCORD_SERVICE")

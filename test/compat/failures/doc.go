@@ -3,6 +3,5 @@
 //
 // The comparison measures time, so it needs a machine that is not overloaded.
 //
-// Each accepted difference has its reason in the section Failures of
-// docs/reference/compatibility.md.
+// Each accepted difference has its reason in test/compat/failures/README.md.
 package failures
