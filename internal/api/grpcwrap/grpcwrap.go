@@ -1,5 +1,8 @@
 // Package grpcwrap wraps the handlers of gRPC services at registration. A gRPC
 // interceptor would cost two more allocations per call.
+//
+// A call passes the wrappers in the order in which their registrars were created. The list for the
+// server is in internal/README.md.
 package grpcwrap
 
 import (
