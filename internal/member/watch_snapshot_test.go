@@ -1,4 +1,4 @@
-package concord_test
+package member_test
 
 import (
 	"context"
@@ -118,4 +118,11 @@ func TestIdleWatchSurvivesCompactionAndSnapshot(t *testing.T) {
 			}
 		}
 	})
+}
+
+func noError(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
 }

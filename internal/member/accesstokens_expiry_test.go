@@ -1,4 +1,4 @@
-package concord_test
+package member_test
 
 import (
 	"errors"

@@ -1,4 +1,4 @@
-package concord
+package concordtest
 
 import (
 	"os"
@@ -14,7 +14,7 @@ import (
 // run must find the data of the first.
 func TestGuideProgramRuns(t *testing.T) {
 	need.Long(t)
-	guide, err := os.ReadFile("docs/guides/embedding.md")
+	guide, err := os.ReadFile("../docs/guides/embedding.md")
 	if err != nil {
 		t.Fatal(err)
 	}
