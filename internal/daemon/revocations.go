@@ -20,7 +20,7 @@ const maxRevocations = 10_000
 // revocations creates each deleted key of package revokedkey again. Otherwise a deletion of all
 // keys would let a new member add a revoked token from its --root-token-file.
 //
-// It reads through [member.Door], because the metrics would attribute a watch or a read to a client.
+// It uses [member.Door], because the metrics would attribute a watch or a read to a client.
 type revocations struct {
 	node   *concord.Node
 	log    *slog.Logger
