@@ -2,13 +2,10 @@ package config
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"log/slog"
-	"time"
 
 	"github.com/concord-kv/concord/internal/keys/report"
-	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/kv"
 )
@@ -38,27 +35,6 @@ func (b *Binding[T]) Report(name string) error {
 		b.reporter.Update(b.describe)
 	}
 	return nil
-}
-
-// reportPatience is how long a binding waits for the response to a report before it tests the store
-// with a read.
-const reportPatience = 500 * time.Millisecond
-
-// awaitMissingReport waits while reports succeed, because each proves what a test read would. It
-// returns the timeout for that read, with which an outage is noticed as early as without reports.
-func (b *Binding[T]) awaitMissingReport(ctx context.Context) (timeout time.Duration) {
-	const overdue = report.Renewal + reportPatience
-	timeout = probeInterval
-	for {
-		b.mu.Lock()
-		confirmed, outage := b.reporter.Confirmed(), b.outage
-		b.mu.Unlock()
-		wait := time.Until(confirmed.Add(overdue))
-		if outage != nil || wait <= 0 || !retry.Sleep(ctx, wait) {
-			return timeout
-		}
-		timeout = 2*probeInterval - overdue
-	}
 }
 
 // describe fills the report. The caller holds mu.

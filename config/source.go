@@ -68,21 +68,18 @@ const probeInterval = 5 * time.Second
 
 // watchStore detects outages of the store with periodic reads, and records them in b.outage. A
 // watch cannot detect them: a network client silently waits for another member instead of returning
-// an error.
+// an error. A successful report cannot replace a read, because it uses another connection than
+// the watch.
 func (b *Binding[T]) watchStore(ctx context.Context) {
 	outages := retry.FailureLog{
 		Failing: "the store is unavailable, so the settings can be outdated", Recovered: "the store is available again",
 		Attrs: []any{"prefix", b.source.prefix},
 	}
 	for retry.Sleep(ctx, retry.Jitter(probeInterval)) {
-		timeout := probeInterval
-		if !outages.IsFailing() { // otherwise only a probe logs the end of the outage
-			timeout = b.awaitMissingReport(ctx)
-		}
 		b.mu.Lock()
 		seen, outage := b.seen, b.outage
 		b.mu.Unlock()
-		limited, cancel := context.WithTimeout(ctx, timeout)
+		limited, cancel := context.WithTimeout(ctx, probeInterval)
 		latest, err := b.source.probe(limited)
 		switch {
 		case errors.Is(err, kv.ErrRateLimited): // no outage, because the watch continues

@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// Renewal is the time between two reports of the same state. Three fit into its TTL.
-	Renewal = 6 * time.Second
+	// renewal is the time between two reports of the same state. Three fit into its TTL.
+	renewal = 6 * time.Second
 	// sendLimit is the timeout of a report.
 	sendLimit = 5 * time.Second
 	// closeLimit is the timeout of the last request, which [Reporter.Close] sends. It limits how
@@ -33,9 +33,8 @@ type Reporter struct {
 	stop     context.CancelFunc
 	running  sync.WaitGroup
 
-	mu        sync.Mutex
-	state     kv.ConfigReader
-	confirmed time.Time
+	mu    sync.Mutex
+	state kv.ConfigReader
 }
 
 // Start starts a Reporter, or returns nil if name is empty. If several consecutive requests fail,
@@ -66,25 +65,14 @@ func (r *Reporter) Update(change func(*kv.ConfigReader)) {
 	}
 }
 
-// Confirmed returns when the last successful report was sent, or the zero time. The cluster has
-// served a linearizable read since then.
-func (r *Reporter) Confirmed() time.Time {
-	if r == nil {
-		return time.Time{}
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.confirmed
-}
-
 func (r *Reporter) run(ctx context.Context, warn func(error)) {
 	// The renewals have a random phase, which a change does not move. One change reaches all
 	// programs at once, and would otherwise synchronize their renewals.
-	origin := time.Now().Add(-random.N(Renewal))
+	origin := time.Now().Add(-random.N(renewal))
 	for failing := false; ; {
 		select {
 		case <-r.changed:
-		case <-time.After(Renewal - time.Since(origin)%Renewal):
+		case <-time.After(renewal - time.Since(origin)%renewal):
 		case <-ctx.Done():
 			_ = r.send(context.WithoutCancel(ctx), closeLimit, true) // if this request fails, the report expires
 			return
@@ -109,14 +97,7 @@ func (r *Reporter) send(ctx context.Context, limit time.Duration, last bool) err
 	case last && !state.Ended:
 		return r.registry.RemoveReader(ctx, state.ID)
 	}
-	sent := time.Now()
-	if err := r.registry.ReportReader(ctx, state); err != nil {
-		return err
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.confirmed = sent
-	return nil
+	return r.registry.ReportReader(ctx, state)
 }
 
 // Close stops the Reporter, and deletes the application's configuration status from the cluster.
