@@ -62,6 +62,8 @@ type Config struct {
 	// Drain is the maximum time for which calls may continue after the server begins to stop;
 	// default 5 s.
 	Drain time.Duration
+	// Dismissal is the maximum duration of [Server.Dismiss]; default 7 s.
+	Dismissal time.Duration
 
 	// Etcd contains settings that etcd also has.
 	Etcd EtcdConfig
@@ -137,6 +139,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.Drain == 0 {
 		c.Drain = 5 * time.Second
+	}
+	if c.Dismissal <= 0 {
+		c.Dismissal = 7 * time.Second // leaves time for the rest of a stop within the 10 s of Docker
 	}
 	c.KeepAlive = KeepAliveConfig{
 		MinTime:       cmp.Or(c.KeepAlive.MinTime, 5*time.Second),

@@ -285,9 +285,10 @@ func (s *Server) Addrs() []net.Addr {
 }
 
 // Dismiss prepares a planned stop; call it before the context of [Server.Run] ends. If more than
-// 100 connections have watches, it ends these watches gradually, within at most 7 s, so that their
-// clients do not all arrive at the other members together. The server continues to serve all calls.
-func (s *Server) Dismiss(ctx context.Context) { s.gate.Dismiss(ctx, s.cfg.Logger) }
+// 100 connections have watches, it ends these watches gradually, within Config.Dismissal, so that
+// their clients do not all arrive at the other members together. The server continues to serve all
+// calls.
+func (s *Server) Dismiss(ctx context.Context) { s.gate.Dismiss(ctx, s.cfg.Dismissal, s.cfg.Logger) }
 
 // Run serves until ctx ends. Then it ends all streams, waits up to Config.Drain for running calls,
 // closes all connections and returns nil. It returns an error if a listener fails.

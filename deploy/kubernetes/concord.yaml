@@ -53,7 +53,7 @@ subjects:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: concord-keys-6d041
+  name: concord-keys-28e9a
 spec:
   template:
     spec:
@@ -162,6 +162,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
+      terminationGracePeriodSeconds: 90
       securityContext:
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
@@ -218,6 +219,7 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: POD_NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            - {name: POD_MOVE_CLIENTS_WITHIN, value: "60s"}
             - name: POD_NODE
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
             - {name: POD_KEYS_VERSION, value: "1"}
@@ -247,11 +249,14 @@ spec:
             periodSeconds: 1
             timeoutSeconds: 6
             failureThreshold: 120
+            terminationGracePeriodSeconds: 30
           livenessProbe:
             httpGet: {path: /livez, port: metrics}
             periodSeconds: 10
             timeoutSeconds: 6
             failureThreshold: 3
+            # A member that hangs cannot move its clients.
+            terminationGracePeriodSeconds: 30
           # /readyz succeeds if clients should use the member. A learner also serves all requests.
           readinessProbe:
             httpGet: {path: "/readyz?exclude=non_learner", port: metrics}

@@ -3,6 +3,7 @@ package daemon
 import (
 	"context"
 	"log/slog"
+	"os"
 	"strings"
 	"sync"
 	"testing"
@@ -166,5 +167,26 @@ func TestBackupFlagsReachTheSchedule(t *testing.T) {
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Error(diff)
+	}
+}
+
+// systemd kills a member that is still moving its clients when the timeout of the stop ends.
+func TestUnitOutlastsTheMoveOfItsClients(t *testing.T) {
+	unit, err := os.ReadFile("../../deploy/systemd/concord.service")
+	succeed(t, err)
+	var timeout time.Duration
+	for line := range strings.Lines(string(unit)) {
+		switch directive, value, _ := strings.Cut(strings.TrimSpace(line), "="); directive {
+		case "Environment":
+			name, text, _ := strings.Cut(value, "=")
+			t.Setenv(name, text)
+		case "TimeoutStopSec":
+			timeout, err = time.ParseDuration(value)
+			succeed(t, err)
+		}
+	}
+	s, _ := parseFlags(t, slog.New(slog.DiscardHandler), "")
+	if move := s.Limits.Dismissal; move != time.Minute || timeout < move+30*time.Second {
+		t.Errorf("got %v for the move and %v for the stop, want 1m and at least 30s more", move, timeout)
 	}
 }

@@ -133,6 +133,7 @@ func SetValueRules(flags *pflag.FlagSet) {
 	flagvalue.OnEmpty(flags, flagvalue.Reject, "data-dir", "name", "cluster", "peers", "backup-to", "backup-recipient")
 	flagvalue.OnZero(flags, flagvalue.Warn, "bootstrap-expect", "dns-rate", "max-connections", "max-connections-per-address", "max-streams",
 		"max-watches", "metrics-interval", "slow-reader-timeout", "election-timeout", "heartbeat-interval")
+	flagvalue.OnZero(flags, flagvalue.Reject, "move-clients-within")
 	flagvalue.WritesPath(flags, "data-dir", "backup-to")
 }
 

@@ -162,6 +162,26 @@ func TestPodValues(t *testing.T) {
 	}
 }
 
+func TestPodOutlastsTheMoveOfItsClients(t *testing.T) {
+	for _, test := range []struct {
+		flags []string
+		move  string
+		grace int64
+	}{
+		{nil, "60s", 90},
+		{[]string{"-f", etcdValues}, "60s", 90},
+		{[]string{"--set", "moveClientsWithinSeconds=200"}, "200s", 230},
+	} {
+		pod := mustRender(t, "concord", test.flags...).set.Spec.Template.Spec
+		if want := (corev1.EnvVar{Name: "POD_MOVE_CLIENTS_WITHIN", Value: test.move}); !slices.Contains(pod.Containers[0].Env, want) {
+			t.Errorf("flags %v: got the variables %v, want %v", test.flags, pod.Containers[0].Env, want)
+		}
+		if got := *pod.TerminationGracePeriodSeconds; got != test.grace {
+			t.Errorf("flags %v: got a grace period of %d s, want %d s", test.flags, got, test.grace)
+		}
+	}
+}
+
 func TestJobMetadata(t *testing.T) {
 	plain := mustRender(t, "concord").job
 	job := mustRender(t, "concord", "--set", "keys.podLabels.a=b,keys.podAnnotations.c=d").job
@@ -235,6 +255,7 @@ func TestInvalidValues(t *testing.T) {
 		"image.digest=latest":                  "digest",
 		`podLabels.app\.kubernetes\.io/name=a`: "podLabels must not contain app.kubernetes.io/name",
 		"zones.podLabel=z,zones.list={a}":      "cannot be combined",
+		"moveClientsWithinSeconds=0":           "moveClientsWithinSeconds",
 		"mode=consul":                          "mode",
 		"tls.enable=false":                     "enable",
 		"fullnameOverride=A.b":                 "fullnameOverride",

@@ -71,6 +71,10 @@ resources:
   requests: {cpu: 100m, memory: 1Gi}
   limits: {memory: 1Gi}
 
+# Maximum time in which a stopping member moves its clients to the other members. It needs 1 s per 100 clients.
+# The pod has 30 s more to stop.
+moveClientsWithinSeconds: 60
+
 # Scheduled backups, only in the mode serve; see docs/reference/backups.md. Empty values have the defaults of 'concord serve'.
 backup:
   # s3://BUCKET/PREFIX, or a directory in extraVolumeMounts that all pods share. Empty: no scheduled backups.

@@ -14,8 +14,6 @@ const (
 	fewConns = 100
 	// dismissInterval is the time between the dismissals of two connections.
 	dismissInterval = 10 * time.Millisecond
-	// maxDismissal leaves time for the rest of the stop within the 10 s that Docker waits.
-	maxDismissal = 7 * time.Second
 )
 
 // dismissible contains the open streams that [Gate.Dismiss] ends.
@@ -55,18 +53,19 @@ func (d *dismissible) byConn() map[ConnID][]func() {
 }
 
 // Dismiss ends the open watches, one connection after another, so that their clients move to other
-// members gradually. If thousands moved at once, their handshakes would delay their renewals.
+// members gradually. If thousands moved at once, their handshakes would delay their renewals. It
+// returns within the limit.
 //
 // The member still accepts everything, because a client with only one address returns to it.
 // Dismiss does nothing if few connections have watches, or if no other member can serve them.
-func (g *Gate) Dismiss(ctx context.Context, log *slog.Logger) {
-	ctx, cancel := context.WithTimeout(ctx, maxDismissal)
+func (g *Gate) Dismiss(ctx context.Context, limit time.Duration, log *slog.Logger) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	conns := g.dismissible.byConn()
 	if len(conns) <= fewConns || !g.hasOtherMembers(ctx) {
 		return
 	}
-	interval := min(dismissInterval, maxDismissal/time.Duration(len(conns)))
+	interval := min(dismissInterval, limit/time.Duration(len(conns)))
 	log.Info("member moves its clients to other members before it stops",
 		"connections", len(conns), "duration", (interval * time.Duration(len(conns))).Round(100*time.Millisecond))
 	next := time.Now()

@@ -25,6 +25,7 @@ import (
 	"github.com/concord-kv/concord/internal/input/usererr"
 	"github.com/concord-kv/concord/internal/sys/envvar"
 	"github.com/concord-kv/concord/internal/sys/logqueue"
+	"github.com/concord-kv/concord/internal/text/duration"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/server"
 )
@@ -125,9 +126,15 @@ func (v etcdValues) memberOptions(log *slog.Logger, started bool) ([]concord.Opt
 }
 
 // etcdLimits returns Concord's defaults for the limits that have no flag in etcd.
-// CONCORD_MEMORY_LIMIT changes the memory limit.
+// CONCORD_MEMORY_LIMIT and CONCORD_MOVE_CLIENTS_WITHIN change two of them.
 func etcdLimits() (l process.Limits, err error) {
 	l.Memory = cmp.Or(os.Getenv(envvar.MemoryLimit), process.DefaultMemoryLimit)
+	if text := os.Getenv(envvar.MoveClientsWithin); text != "" {
+		l.Dismissal, err = duration.Parse(text)
+		if err != nil {
+			return l, usererr.Usagef("invalid value %q for %s: %w", text, envvar.MoveClientsWithin, err)
+		}
+	}
 	return l, l.Check()
 }
 

@@ -38,7 +38,10 @@ const (
 	drainTime = 3 * time.Second
 	// restartPause is the time between a failure of the member and its next start.
 	restartPause = 10 * time.Second
-	poll         = 250 * time.Millisecond
+	// killDelay limits the stop of the member for a restore or recovery, because the old cluster
+	// serves its clients meanwhile. Kubernetes limits the stop of the pod.
+	killDelay = 25 * time.Second
+	poll      = 250 * time.Millisecond
 )
 
 func newRunCommand(std cmdutil.Streams) *cobra.Command {
@@ -174,18 +177,31 @@ func (s *supervisor) runMember(ctx context.Context) error {
 			stop()
 		}()
 	}
-	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = os.Stdout, os.Stderr, 25*time.Second
+	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 	cmd.Env = append(os.Environ(), process.ReleaseVariable+"="+s.domain)
+	if os.Getenv(envvar.MoveClientsWithin) == "" {
+		cmd.Env = append(cmd.Env, envvar.MoveClientsWithin+"="+os.Getenv(moveVariable))
+	}
 	if slices.Contains(cmd.Args, "--join-only") {
 		cmd.Env = slices.DeleteFunc(cmd.Env, func(v string) bool { return strings.HasPrefix(v, expectVariable+"=") })
 	}
-	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
+	cmd.Cancel = func() error {
+		podStays := ctx.Err() == nil
+		if podStays {
+			time.AfterFunc(killDelay, func() { _ = cmd.Process.Kill() }) // fails if the member has exited
+		}
+		return cmd.Process.Signal(syscall.SIGTERM)
+	}
 	err = cmd.Run()
 	if running.Err() != nil {
 		return nil
 	}
 	return cmp.Or(err, clierr.Exit(0))
 }
+
+// moveVariable contains the chart's value for --move-clients-within. The chart cannot use the
+// variable of that setting, because the image of an earlier release would refuse to start with it.
+const moveVariable = "POD_MOVE_CLIENTS_WITHIN"
 
 // expectVariable names the environment variable with the number of replicas that was configured in
 // the Helm chart. After 'kubectl scale', the real number of pods can differ from it.

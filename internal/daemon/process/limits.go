@@ -23,6 +23,7 @@ type Limits struct {
 	Streams     int           `set:"max-streams" usage:"maximum number of streams of one user, access token or client address (default 100000)"`
 	Watches     int           `set:"max-watches" usage:"maximum number of watches of one user, access token or client address (default 1000000)"`
 	SlowReader  time.Duration `set:"slow-reader-timeout" usage:"time after which a stream is closed if the client does not read its data (default 1m)"`
+	Dismissal   time.Duration `set:"move-clients-within" usage:"maximum time in which a stopping member moves its clients to other members; the service manager must wait longer for the stop (default 7s)"`
 
 	memory int64 // Memory in bytes; 0 means no limit
 	rate   float64
@@ -48,6 +49,9 @@ func (l *Limits) Check() error {
 	}
 	if l.SlowReader != 0 && l.SlowReader < time.Second {
 		return usererr.Usagef("invalid value %v for --slow-reader-timeout: must be at least 1s", l.SlowReader)
+	}
+	if l.Dismissal != 0 && l.Dismissal < time.Second {
+		return usererr.Usagef("invalid value %v for --move-clients-within: must be at least 1s", l.Dismissal)
 	}
 	if err := l.checkRate(); err != nil {
 		return err
@@ -116,6 +120,7 @@ func (l *Limits) Options() []concord.Option {
 // Apply sets the limits of the server.
 func (l *Limits) Apply(cfg *server.Config) {
 	cfg.Connections = l.Connections
+	cfg.Dismissal = l.Dismissal
 	cfg.Clients = server.ClientLimits{
 		Rate: l.rate, Burst: l.burst, Streams: l.Streams, Watches: l.Watches,
 		Connections: l.PerAddress, SlowReader: l.SlowReader,

@@ -24,14 +24,16 @@ type stoppable struct {
 	stopped     chan struct{}
 }
 
-func serveUntilStop(t *testing.T, node *concord.Node) *stoppable {
+func serveUntilStop(t *testing.T, node *concord.Node, limits Limits) *stoppable {
 	listener := virtual.Listen(t)
+	cfg := server.Config{Listeners: []net.Listener{listener}}
+	limits.Apply(&cfg)
 	requested, cancel := context.WithCancel(t.Context())
 	ctx, dismiss := afterDismissal(requested)
 	s := &stoppable{addr: listener.Addr().String(), requestStop: cancel, stopped: make(chan struct{})}
 	go func() {
 		defer close(s.stopped)
-		if err := ServeClients(ctx, node, node, server.Config{Listeners: []net.Listener{listener}}, dismiss); err != nil {
+		if err := ServeClients(ctx, node, node, cfg, dismiss); err != nil {
 			t.Error(err)
 		}
 	}()
@@ -60,14 +62,18 @@ func watchOverHTTP(t *testing.T, addr string, watches int) <-chan time.Time {
 func TestStopEndsWatchesGradually(t *testing.T) {
 	for name, test := range map[string]struct {
 		members, watches int
+		limits           Limits
 		want             time.Duration // between the first end and the last
 	}{
 		"many clients":    {members: 3, watches: 101, want: time.Second},
+		"default limit":   {members: 3, watches: 1000, want: 999 * 7 * time.Millisecond},
+		"higher limit":    {members: 3, watches: 1000, limits: Limits{Dismissal: time.Minute}, want: 999 * 10 * time.Millisecond},
+		"lower limit":     {members: 3, watches: 200, limits: Limits{Dismissal: time.Second}, want: 199 * 5 * time.Millisecond},
 		"few clients":     {members: 3, watches: 100},
 		"no other member": {members: 1, watches: 101},
 	} {
 		virtual.Subtest(t, name, func(t *testing.T) {
-			member := serveUntilStop(t, concordtest.Start(t, test.members).Node(0))
+			member := serveUntilStop(t, concordtest.Start(t, test.members).Node(0), test.limits)
 			ended := watchOverHTTP(t, member.addr, test.watches)
 			time.Sleep(time.Second)
 			member.requestStop()
@@ -88,7 +94,7 @@ func TestDismissedClientsLoseNoChange(t *testing.T) { virtual.Run(t, testDismiss
 func testDismissedClientsLoseNoChange(t *testing.T) {
 	const clients = 120
 	cluster := concordtest.Start(t, 3)
-	stopping, other := serveUntilStop(t, cluster.Node(0)), serveUntilStop(t, cluster.Node(1))
+	stopping, other := serveUntilStop(t, cluster.Node(0), Limits{}), serveUntilStop(t, cluster.Node(1), Limits{})
 	batches := make(chan struct{}, clients)
 	for i := range clients {
 		endpoints := []string{stopping.addr, other.addr}

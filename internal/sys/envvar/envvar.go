@@ -36,6 +36,7 @@ var (
 	Secret              = define("CONCORD_SECRET")
 	SecretFile          = define("CONCORD_SECRET_FILE")
 	MemoryLimit         = define("CONCORD_MEMORY_LIMIT")
+	MoveClientsWithin   = define("CONCORD_MOVE_CLIENTS_WITHIN")
 	BackupS3Endpoint    = define("CONCORD_BACKUP_S3_ENDPOINT")
 	BackupS3Region      = define("CONCORD_BACKUP_S3_REGION")
 	BackupS3CA          = define("CONCORD_BACKUP_S3_CA")

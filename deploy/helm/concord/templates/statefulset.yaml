@@ -2,6 +2,7 @@
 {{- $serve := eq .Values.mode "serve" }}
 {{- $maintenance := get .Values "maintenance" }}
 {{- $extraVolumes := get .Values "extraVolumes" }}
+{{- $moveSeconds := get .Values "moveClientsWithinSeconds" | default 60 | int }}
 {{- $nodeMajority := get .Values "nodeMajority" | default "warn" }}
 {{- if and (eq $nodeMajority "prevent") (ne .Values.spreadOverNodes "DoNotSchedule") }}{{ fail "nodeMajority=prevent requires spreadOverNodes=DoNotSchedule" }}{{ end }}
 {{- $secrets := include "concord.secrets" . | fromYaml -}}
@@ -32,6 +33,7 @@ spec:
     spec:
       automountServiceAccountToken: {{ get .Values "automountServiceAccountToken" | default false }}
       enableServiceLinks: false
+      terminationGracePeriodSeconds: {{ add $moveSeconds 30 }}
       securityContext:
         {{- include "concord.podSecurityContext" . | nindent 8 }}
       topologySpreadConstraints:
@@ -77,6 +79,7 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: POD_NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            - {name: POD_MOVE_CLIENTS_WITHIN, value: "{{ $moveSeconds }}s"}
             {{- if ne $nodeMajority "accept" }}
             - name: POD_NODE
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
@@ -135,11 +138,14 @@ spec:
             periodSeconds: 1
             timeoutSeconds: 6
             failureThreshold: 120
+            terminationGracePeriodSeconds: 30
           livenessProbe:
             httpGet: {path: /livez, port: metrics}
             periodSeconds: 10
             timeoutSeconds: 6
             failureThreshold: 3
+            # A member that hangs cannot move its clients.
+            terminationGracePeriodSeconds: 30
           # /readyz succeeds if clients should use the member. A learner also serves all requests.
           readinessProbe:
             httpGet: {path: "/readyz?exclude=non_learner", port: metrics}
