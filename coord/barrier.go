@@ -173,9 +173,12 @@ func (b *DoubleBarrier) advance(ctx context.Context, l *Lock) (grouped kv.Revisi
 			return 0, err
 		}
 	}
-	return 0, waitAny(ctx, watched, func(ctx context.Context, key []byte) error {
-		return waitEvent(ctx, b.store, kv.WatchRequest{Key: key, Start: res.Revision + 1, RequireLeader: true})
-	})
+	var waits []func(context.Context) error
+	for _, k := range watched {
+		w := kv.WatchRequest{Key: k.Key, Start: res.Revision + 1, RequireLeader: true}
+		waits = append(waits, func(ctx context.Context) error { return waitEvent(ctx, b.store, w) })
+	}
+	return 0, waitAny(ctx, waits)
 }
 
 func hasGroup(participant kv.KeyValue) bool { return len(participant.Value) > 0 }

@@ -20,8 +20,8 @@ import (
 // crowd is a store with many clients. It counts their costs, except those of leases.
 type crowd struct {
 	*testing.T
-	store                           kv.Store
-	requests, writes, keys, watches atomic.Int64
+	store                                   kv.Store
+	requests, writes, keys, watches, events atomic.Int64
 }
 
 // crowdClient is the connection of one process. Each message takes about a millisecond.
@@ -42,7 +42,7 @@ func (c *crowd) check(err error) {
 // restart waits until all clients are idle, and then forgets their costs.
 func (c *crowd) restart() {
 	time.Sleep(time.Second)
-	for _, n := range []*atomic.Int64{&c.requests, &c.writes, &c.keys, &c.watches} {
+	for _, n := range []*atomic.Int64{&c.requests, &c.writes, &c.keys, &c.watches, &c.events} {
 		n.Store(0)
 	}
 }
@@ -85,7 +85,14 @@ func (s *crowdClient) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 
 func (s *crowdClient) Watch(ctx context.Context, w kv.WatchRequest) iter.Seq2[kv.WatchBatch, error] {
 	s.crowd.watches.Add(1)
-	return s.Store.Watch(ctx, w)
+	return func(yield func(kv.WatchBatch, error) bool) {
+		for batch, err := range s.Store.Watch(ctx, w) {
+			s.crowd.events.Add(int64(len(batch.Events)))
+			if !yield(batch, err) {
+				return
+			}
+		}
+	}
 }
 
 // costs runs a scenario with n clients, and returns its costs per client.
@@ -96,6 +103,7 @@ func costs(t *testing.T, n int, scenario func(c *crowd, n int)) (perClient map[s
 		share := func(total *atomic.Int64) float64 { return float64(total.Load()) / float64(n) }
 		perClient = map[string]float64{
 			"requests": share(&c.requests), "writes": share(&c.writes), "keys": share(&c.keys), "watches": share(&c.watches),
+			"events": share(&c.events),
 		}
 		time.Sleep(coord.DefaultTTL) // idle leases end
 	})
@@ -189,7 +197,7 @@ func TestCostsOfWaitersDoNotGrow(t *testing.T) {
 			}
 			many := costs(t, 200, scenario)
 			const rare = 0.1 // few clients often avoid a race that costs one in ten of them a request
-			for unit := range few {
+			for _, unit := range []string{"requests", "writes", "keys", "watches"} {
 				if many[unit] > 2*max(few[unit], rare) {
 					t.Errorf("%s per client: %.2f with 20 clients, but %.2f with 200", unit, few[unit], many[unit])
 				}

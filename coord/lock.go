@@ -167,7 +167,7 @@ func (l *Lock) queue(ctx context.Context, value []byte, try bool) error {
 			return ErrHeld
 		}
 		err = l.retry(ctx, func() error {
-			if err := l.place.wait(ctx, blocking, at); err != nil {
+			if err := waitAny(ctx, l.place.wakeups(blocking, at)); err != nil {
 				return err
 			}
 			keys, revision, err := l.place.readAgain(ctx, blocking)

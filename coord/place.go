@@ -188,8 +188,9 @@ func (p *place) ofLock(res *kv.RangeResult) (keys []kv.KeyValue, complete bool) 
 	return keys, !res.More
 }
 
-// blocking returns the keys that this client must wait for, or nil if it holds the lock. Check
-// again when any of them is deleted.
+// blocking returns the keys that this client must wait for, or nil if it holds the lock. Their
+// number is the limit that blocks the client. If that is not its own limit, it belongs to the first
+// of them, and ends when that key is deleted.
 //
 // Pass the keys that are ahead in the lock's queue, newest first. The first p.limit keys are
 // enough.
@@ -202,29 +203,12 @@ func (p *place) blocking(keys []kv.KeyValue) []kv.KeyValue {
 		if len(keys) < n {
 			continue
 		}
-		// The value of keys[i] allows at most n lock holders, and at least n clients are ahead of
-		// this one. Wait for one of them to leave.
 		if i < n {
-			return keys[:n]
+			return slices.Concat(keys[i:i+1], keys[:i], keys[i+1:n])
 		}
-		// Wait for keys[i] as well as for a free slot. The limit of n lock holders is stored in
-		// keys[i], so deleting that key removes the limit.
-		return append(slices.Clone(keys[:n-1]), keys[i])
+		return slices.Concat(keys[i:i+1], keys[:n-1])
 	}
 	return nil
-}
-
-// wait waits until one of the keys is deleted after the given revision. Like [waitEvent], it can
-// return earlier, so the caller must read the keys again. Each key has its own watch, so that
-// changes of other keys do not wake this client.
-func (p *place) wait(ctx context.Context, keys []kv.KeyValue, at kv.Revision) error {
-	return waitAny(ctx, keys, func(ctx context.Context, key []byte) error { return p.waitDelete(ctx, key, at) })
-}
-
-// waitDelete waits until key is deleted after the given revision. Like [waitEvent], it can return
-// earlier, so the caller must read the key again.
-func (p *place) waitDelete(ctx context.Context, key []byte, at kv.Revision) error {
-	return waitEvent(ctx, p.store, kv.WatchRequest{Key: key, Start: at + 1, NoPut: true, RequireLeader: true})
 }
 
 // waitLoss waits until this client's lock key is gone.

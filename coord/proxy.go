@@ -159,8 +159,8 @@ func (p Proxy) acquire(ctx context.Context, name string, value []byte) (Holder, 
 		}
 		// Also watch this client's own key. It is deleted when the lease ends, and the wait must
 		// then stop.
-		watched := append(slices.Clip(blocking), kv.KeyValue{Key: own.key})
-		if err := own.wait(waiting, watched, at); err != nil {
+		wakeups := append(own.wakeups(blocking, at), own.deletionOf(own.key, at))
+		if err := waitAny(waiting, wakeups); err != nil {
 			return Holder{}, cmp.Or(context.Cause(waiting), err)
 		}
 	}

@@ -21,16 +21,16 @@ func waitEvent(ctx context.Context, s kv.Watcher, w kv.WatchRequest) error {
 	return waitBatch(retry.WithoutResume(ctx), s, w, func(b *kv.WatchBatch) bool { return len(b.Events) > 0 })
 }
 
-// waitAny calls wait for all keys at once, and returns the first result.
-func waitAny(ctx context.Context, keys []kv.KeyValue, wait func(ctx context.Context, key []byte) error) error {
-	if len(keys) == 1 {
-		return wait(ctx, keys[0].Key)
+// waitAny calls all functions at once, and returns the first result.
+func waitAny(ctx context.Context, waits []func(context.Context) error) error {
+	if len(waits) == 1 {
+		return waits[0](ctx)
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	first := make(chan error, len(keys))
+	first := make(chan error, len(waits))
 	var watches sync.WaitGroup
-	for i := range keys {
-		watches.Go(func() { first <- wait(ctx, keys[i].Key) })
+	for _, wait := range waits {
+		watches.Go(func() { first <- wait(ctx) })
 	}
 	err := <-first
 	cancel()
