@@ -10,9 +10,11 @@ scale: ## under load, restart, extend, back up and restore three members with KE
 	go -C test/bench run ./scale -binary "$(CURDIR)/bin/concord" -keys $(KEYS)
 
 MACHINES ?= 200,2000
-fleet: ## run fleets of MACHINES (200,2000) machines on three members, and the same work on etcd (downloads etcd)
-	$(MAKE) build
-	go -C test/bench run ./fleet -binary "$(CURDIR)/bin/concord" -machines $(MACHINES) -etcd build
+SLOWDOWN ?= 1
+FLEET ?= $(if $(filter 1,$(SLOWDOWN)),-etcd build,-member-cores 2)
+fleet: ## run fleets of MACHINES (200,2000) machines on three members and on etcd (downloads etcd); SLOWDOWN (1) slows all clocks, as root
+	test $(SLOWDOWN) != 1 || $(MAKE) build
+	go -C test/bench run ./fleet -binary "$(CURDIR)/bin/concord" -machines $(MACHINES) -slowdown $(SLOWDOWN) $(FLEET)
 
 SUSTAINED ?= 20m
 sustained: ## compare three members with etcd at 1,000 puts per second with watches, for SUSTAINED (20m) each (downloads etcd)

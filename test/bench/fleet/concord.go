@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/concord-kv/concord/client"
@@ -21,7 +22,10 @@ import (
 // concordStore runs Concord with its default limits.
 type concordStore struct {
 	members *members
-	token   string // of all machines
+	access  access // of all machines
+	// workers run the machines in turn. Without workers, this process runs them.
+	workers   []*workerProcess
+	connected atomic.Int64
 }
 
 func (s *concordStore) start(ctx context.Context, c *members) error {
@@ -30,6 +34,7 @@ func (s *concordStore) start(ctx context.Context, c *members) error {
 	for _, m := range c.Members {
 		m.Args = append(m.Args, "--env", "prod", "--dns-addr", "off", "--secret-file", keyFile("secret"),
 			"--root-token-file", keyFile("root.token"), "--tls-cert", keyFile("server.pem"), "--tls-key", keyFile("server.key"))
+		m.Args = append(m.Args, strings.Fields(c.settings.memberFlags)...)
 		if c.settings.memoryLimit != "" {
 			m.Args = append(m.Args, "--memory-limit", c.settings.memoryLimit)
 		}
@@ -45,9 +50,23 @@ func (s *concordStore) start(ctx context.Context, c *members) error {
 	if err := c.Start(ctx); err != nil {
 		return err
 	}
-	s.token, err = s.command(ctx, "token", "create", "--name", "fleet", "--allow", "readwrite",
+	s.access = access{Endpoints: c.Endpoints(), TTL: c.settings.ttl}
+	if s.access.Authority, err = os.ReadFile(keyFile("ca.pem")); err != nil {
+		return err
+	}
+	s.access.Token, err = s.command(ctx, "token", "create", "--name", "fleet", "--allow", "readwrite",
 		"--prefix", configPrefix, "--prefix", lockPrefix, "--prefix", service.Prefix)
-	return err
+	if err != nil {
+		return err
+	}
+	for range c.settings.workers {
+		worker, err := startWorker(&s.access, c.settings.clientLog)
+		if err != nil {
+			return err
+		}
+		s.workers = append(s.workers, worker)
+	}
+	return nil
 }
 
 // command runs the concord program with the root token. It returns the output also after a failure.
@@ -98,17 +117,18 @@ func (s *concordStore) countKeys(ctx context.Context, prefix string) (int, error
 }
 
 func (s *concordStore) connect() (agent, error) {
-	c, err := client.New(client.Config{
-		Endpoints: s.members.Endpoints(), EndpointOrder: client.RandomOrder, TLS: s.members.tls.Clone(), Token: s.token,
-	})
-	if err != nil {
-		return nil, err
+	if len(s.workers) == 0 {
+		return s.access.connect()
 	}
-	return concordAgent{client: c, ttl: s.members.settings.ttl}, nil
+	return s.workers[int(s.connected.Add(1))%len(s.workers)].connect()
 }
 
-// close does nothing, because the cluster owns the client of the operator.
-func (s *concordStore) close() {}
+// close ends the workers. The cluster owns the client of the operator.
+func (s *concordStore) close() {
+	for _, worker := range s.workers {
+		worker.close()
+	}
+}
 
 // concordAgent uses Concord's Go libraries.
 type concordAgent struct {

@@ -4,7 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"hash/maphash"
+	"hash/fnv"
+	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,9 +17,12 @@ import (
 // digest identifies a set of instances. It is the sum of the digests of their IDs.
 type digest uint64
 
-var digestSeed = maphash.MakeSeed()
-
-func digestOf(id string) digest { return digest(maphash.String(digestSeed, id)) }
+func digestOf(id string) digest {
+	hash := fnv.New64a()          // without a seed, so that all processes agree
+	_, _ = hash.Write([]byte(id)) // never fails
+	// Sums of plain FNV hashes often agree for IDs that differ only in their last character.
+	return digest(rand.NewPCG(hash.Sum64(), hash.Sum64()).Uint64())
+}
 
 // machine is one simulated machine.
 type machine struct {

@@ -36,9 +36,15 @@ type settings struct {
 	onlyEtcd    bool
 	profiles    string
 	memoryLimit string
+	memberFlags string
+	memberCores int
+	slowdown    int
+	workers     int
 	pace        int
 	largeEvery  int
 	idle, ttl   time.Duration
+
+	clientLog *os.File
 }
 
 func main() {
@@ -50,13 +56,24 @@ func main() {
 	flag.StringVar(&s.profiles, "profiles", "", "save heap, goroutine and CPU profiles of the idle members in this directory, "+
 		"and a CPU profile of the clients; the members then sample their heap more often, which costs CPU time and memory")
 	flag.StringVar(&s.memoryLimit, "memory-limit", "", "memory limit of each Concord member, such as 512MiB; it also limits the garbage")
+	flag.StringVar(&s.memberFlags, "member-flags", "", "further flags of each Concord member, separated by spaces")
+	flag.IntVar(&s.memberCores, "member-cores", 0, "limit each member to this number of cores with a cgroup, which needs root; "+
+		"with -slowdown, a core is that share of a real one")
+	flag.IntVar(&s.slowdown, "slowdown", 1, "build the members and the clients with clocks that are this many times slower; "+
+		"all durations and rates then refer to these clocks, and -binary is ignored")
+	flag.IntVar(&s.workers, "workers", 0, "spread Concord's clients over this many further processes, each with its own limit of open files")
+	isWorker := flag.Bool("worker", false, "be one of these processes")
 	flag.IntVar(&s.pace, "pace", 40, "machines that start per second")
 	flag.IntVar(&s.largeEvery, "large-every", 10, "one of this many machines follows the large service")
 	flag.DurationVar(&s.idle, "idle", 30*time.Second, "duration of the phases 'idle' and 'one member down'")
 	flag.DurationVar(&s.ttl, "ttl", coord.DefaultTTL, "TTL of the registrations and the locks, in whole seconds")
 	flag.Parse()
 	debug.SetGCPercent(200) // the clients should leave as much CPU time as possible to the members
-	if err := s.run(context.Background()); err != nil {
+	run := s.run
+	if *isWorker {
+		run = runWorker
+	}
+	if err := run(context.Background()); err != nil {
 		fmt.Fprintln(os.Stderr, err) // package log writes to the log file of the clients
 		os.Exit(1)
 	}
@@ -75,8 +92,19 @@ func (s *settings) parseSizes(list string) error {
 }
 
 func (s *settings) run(ctx context.Context) error {
-	if s.pace < 1 || s.largeEvery < 1 || s.idle <= 0 {
-		return errors.New("-pace, -large-every and -idle must be positive")
+	if min(s.pace, s.largeEvery, s.slowdown) < 1 || s.idle <= 0 {
+		return errors.New("-pace, -large-every, -slowdown and -idle must be positive")
+	}
+	if s.slowdown > 1 && s.etcd != "" {
+		return errors.New("-slowdown cannot be combined with -etcd")
+	}
+	if s.slowdown > 1 && slowed == "" {
+		return s.restartSlowed(ctx)
+	}
+	if slowed != "" {
+		if err := checkSlowdown(s.slowdown); err != nil {
+			return err
+		}
 	}
 	if err := s.prepare(ctx); err != nil {
 		return err
@@ -86,8 +114,12 @@ func (s *settings) run(ctx context.Context) error {
 		return err
 	}
 	defer clientLog.Close()
+	s.clientLog = clientLog
 	slog.SetDefault(slog.New(slog.NewTextHandler(clientLog, nil)))
 	fmt.Print(legend)
+	if s.slowdown > 1 {
+		fmt.Printf("- All clocks were %d times slower. Durations, rates and cores refer to them.\n", s.slowdown)
+	}
 	if s.profiles != "" {
 		stop, err := profileClients(s.profiles)
 		if err != nil {

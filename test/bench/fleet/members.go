@@ -24,6 +24,7 @@ type members struct {
 	dir      string
 	tls      *tls.Config // for clients
 	http     *http.Client
+	groups   []cpuGroup
 	token    string // for the HTTP pages; empty if they need none
 }
 
@@ -42,12 +43,45 @@ func newMembers(s *settings, name string) (*members, error) {
 	if c.Cluster, err = cluster.New(cluster.Config{Program: s.Program, Dir: c.dir, Size: 3, Timeout: timeout}); err != nil {
 		return nil, err
 	}
-	if s.profiles != "" {
-		for _, m := range c.Members {
-			m.BeforeStart = func(cmd *exec.Cmd) { cmd.Env = append(os.Environ(), "GODEBUG=memprofilerate=16384") }
+	for _, m := range c.Members {
+		if err := c.configure(m); err != nil {
+			c.close()
+			return nil, err
 		}
 	}
 	return c, nil
+}
+
+// configure sets the environment and the cgroup of a member.
+func (c *members) configure(m *cluster.Member) (err error) {
+	s := c.settings
+	env := os.Environ()
+	if s.profiles != "" {
+		env = append(env, "GODEBUG=memprofilerate=16384")
+	}
+	var group cpuGroup
+	if s.memberCores > 0 {
+		if group, err = newCPUGroup(float64(s.memberCores) / float64(s.slowdown)); err != nil {
+			return err
+		}
+		c.groups = append(c.groups, group)
+		env = append(env, fmt.Sprint("GOMAXPROCS=", s.memberCores))
+	}
+	m.BeforeStart = func(cmd *exec.Cmd) {
+		cmd.Env = env
+		if group != "" {
+			group.enter(cmd)
+		}
+	}
+	return nil
+}
+
+// close kills the members, and removes their cgroups.
+func (c *members) close() {
+	c.Close()
+	for _, group := range c.groups {
+		_ = os.Remove(string(group)) // an empty cgroup does no harm
+	}
 }
 
 func (c *members) running() []*cluster.Member {

@@ -84,6 +84,7 @@ func (u usage) ofMembers(name string) (total float64) {
 // misses the work of a member between SIGTERM and its exit.
 type meter struct {
 	members *members
+	workers []*workerProcess
 	last    map[*cluster.Member]counters // of the current process
 	expired map[*cluster.Member]float64  // leases since takeExpiredLeases, also between phases
 
@@ -117,13 +118,13 @@ func (t *meter) begin(ctx context.Context) (err error) {
 	}
 	t.resetUsed()
 	t.began = time.Now()
-	t.clientsBefore, err = clientCounters()
+	t.clientsBefore, err = t.clientCounters()
 	return err
 }
 
 func (t *meter) end(ctx context.Context) (usage, error) {
 	u := usage{seconds: time.Since(t.began).Seconds(), members: map[*cluster.Member]counters{}, clients: counters{}}
-	clients, err := clientCounters()
+	clients, err := t.clientCounters()
 	if err := errors.Join(err, t.read(ctx, t.members.running()...)); err != nil {
 		return usage{}, err
 	}
@@ -170,8 +171,9 @@ func (t *meter) takeExpiredLeases() (most float64) {
 	return most
 }
 
-// clientCounters returns the counters of this process, and the bytes of the loopback interface.
-func clientCounters() (counters, error) {
+// clientCounters returns the counters of this process and its workers, and the bytes of the
+// loopback interface.
+func (t *meter) clientCounters() (counters, error) {
 	c := counters{}
 	// /proc/self/io would include the members that have ended, because they are child processes.
 	threads, err := filepath.Glob("/proc/self/task/*/io")
@@ -190,12 +192,37 @@ func clientCounters() (counters, error) {
 		return nil, err
 	}
 	c[cpuSeconds] = time.Duration(own.Utime.Nano() + own.Stime.Nano()).Seconds()
+	for _, worker := range t.workers {
+		if err := c.addProcess(worker.cmd.Process.Pid); err != nil {
+			return nil, err
+		}
+	}
 	interfaces, err := os.ReadFile("/proc/net/dev")
 	if err != nil {
 		return nil, err
 	}
 	c[loopbackBytes], err = numberAfter(string(interfaces), " lo:")
 	return c, err
+}
+
+// addProcess adds the traffic and the CPU time of a process; see proc_pid_stat(5).
+func (c counters) addProcess(pid int) error {
+	io, ioErr := os.ReadFile(fmt.Sprintf("/proc/%d/io", pid))
+	stat, statErr := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	if err := errors.Join(ioErr, statErr); err != nil {
+		return err
+	}
+	c.parse(string(io))
+	const userTime, systemTime, ticksPerSecond = 13, 14, 100
+	fields := strings.Fields(string(stat))
+	for _, field := range []int{userTime, systemTime} {
+		ticks, err := strconv.ParseFloat(fields[field], 64)
+		if err != nil {
+			return err
+		}
+		c[cpuSeconds] += ticks / ticksPerSecond
+	}
+	return nil
 }
 
 // numberAfter returns the number that follows the first occurrence of label in text.

@@ -50,7 +50,7 @@ func (b *benchmark) run(ctx context.Context) (err error) {
 		return err
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	defer b.members.Close()
+	defer b.members.close()
 	defer b.store.close()
 	defer b.fleet.close()
 	defer cancel()
@@ -93,6 +93,9 @@ func (b *benchmark) form(ctx context.Context) (err error) {
 		return err
 	}
 	b.meter = newMeter(b.members)
+	if concord, ok := b.store.(*concordStore); ok {
+		b.meter.workers = concord.workers
+	}
 	b.empty, err = b.members.memory(ctx)
 	return err
 }
