@@ -198,3 +198,85 @@ func TestWatchesResumeInTurnAfterRenewal(t *testing.T) {
 		})
 	}
 }
+
+func TestRenewalLeavesMemberThatHangsInLogin(t *testing.T) {
+	virtual.Run(t, testRenewalLeavesMemberThatHangsInLogin)
+}
+
+func testRenewalLeavesMemberThatHangsInLogin(t *testing.T) {
+	node, _ := withUsers(t, server.AuthConfig{})
+	hanging, working := startBusyMember(t, node, 0), startBusyMember(t, node, 0)
+	c := open(t, client.Config{Endpoints: []string{hanging.address(), working.address()}, User: "alice", Password: "pass"})
+	lease, err := c.Grant(t.Context(), kv.Grant{TTL: time.Hour})
+	if err != nil {
+		t.Fatal(err)
+	}
+	time.Sleep(6 * time.Minute) // the login token expires
+	hanging.slowDown(100 * time.Millisecond)
+	time.AfterFunc(150*time.Millisecond, hanging.silence) // after it has rejected the token
+	if err := renewLikeLock(t, c, lease.ID); err != nil {
+		t.Error(err)
+	}
+}
+
+// refusedRenewals is a store that is overloaded.
+type refusedRenewals struct {
+	kv.Store
+	requests atomic.Int64
+}
+
+func (s *refusedRenewals) KeepAlive(context.Context, kv.LeaseID) (kv.LeaseResult, error) {
+	s.requests.Add(1)
+	return kv.LeaseResult{}, kv.ErrOverloaded
+}
+
+func TestRefusedCopyIsNotRepeated(t *testing.T) { virtual.Run(t, testRefusedCopyIsNotRepeated) }
+
+func testRefusedCopyIsNotRepeated(t *testing.T) {
+	model := kvtest.NewModel(kv.Limits{})
+	refusing := &refusedRenewals{Store: model}
+	first, _ := serve(t, &slowRenewals{Store: model, delay: 3 * time.Second}, server.Config{})
+	second, _ := serve(t, refusing, server.Config{})
+	lease := holdLease(t, open(t, client.Config{Endpoints: []string{first, second}}))
+	time.Sleep(time.Minute)
+	const tokensPerMinute = 6 + 12
+	if copies := refusing.requests.Load(); copies > tokensPerMinute || lease.Err() != nil {
+		t.Errorf("got %d copies, want at most %d; the lease has the error %v", copies, tokensPerMinute, lease.Err())
+	}
+}
+
+// firstWatchHangs is like a gRPC proxy that gives one stream to a paused member.
+type firstWatchHangs struct {
+	kv.Store
+	requests atomic.Int64
+}
+
+func (s *firstWatchHangs) Watch(ctx context.Context, w kv.WatchRequest) iter.Seq2[kv.WatchBatch, error] {
+	if s.requests.Add(1) == 1 {
+		<-ctx.Done()
+	}
+	return s.Store.Watch(ctx, w)
+}
+
+func TestHangingWatchLosesItsTurn(t *testing.T) { virtual.Run(t, testHangingWatchLosesItsTurn) }
+
+func testHangingWatchLosesItsTurn(t *testing.T) {
+	const watches = 10
+	model := kvtest.NewModel(kv.Limits{})
+	first, stop := serve(t, model, server.Config{})
+	next := &firstWatchHangs{Store: model}
+	second, _ := serve(t, next, server.Config{})
+	c := open(t, client.Config{Endpoints: []string{first, second}})
+	for range watches {
+		go func() {
+			for range c.Watch(t.Context(), kv.WatchRequest{Key: []byte("a")}) {
+			}
+		}()
+	}
+	time.Sleep(time.Second)
+	stop()
+	time.Sleep(10 * time.Second)
+	if n := next.requests.Load(); n != watches {
+		t.Errorf("%d of %d watches have tried to resume", n, watches)
+	}
+}

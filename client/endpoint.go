@@ -61,6 +61,7 @@ type endpoint struct {
 	seenEnded  uint64
 	seenReads  uint64
 
+	isProbed  atomic.Bool                   // a call of [Client.probe] is running
 	overtaken atomic.Pointer[chan struct{}] // see nextOvertaking
 	openCopy  atomic.Pointer[renewal]       // the renewal whose copy waits here, or nil
 
@@ -279,17 +280,21 @@ func (e *endpoint) close() error {
 	return e.conn.Load().Close()
 }
 
-// reconnect replaces conn, unless it was already replaced. All calls on conn then fail.
-func (e *endpoint) reconnect(conn *connection) error {
+// reconnect replaces conn by a new connection; see [endpoint.replace].
+func (e *endpoint) reconnect(conn *connection) {
+	if fresh, err := e.dial(); err == nil { // the same options have worked for conn
+		e.replace(conn, fresh)
+	}
+}
+
+// replace closes conn, on which all calls then fail, and uses fresh. If conn was already replaced,
+// it closes fresh instead.
+func (e *endpoint) replace(conn, fresh *connection) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.closed || e.conn.Load() != conn {
-		return nil
+	unused := fresh
+	if !e.closed && e.conn.CompareAndSwap(conn, fresh) {
+		unused = conn
 	}
-	fresh, err := e.dial()
-	if err != nil {
-		return err
-	}
-	e.conn.Store(fresh)
-	return conn.Close()
+	_ = unused.Close() // its calls end also after an error
 }

@@ -72,8 +72,9 @@ var errAbandoned = errors.New("another endpoint works")
 
 // attempt sends a request to one endpoint, and gives up if another endpoint overtakes that one.
 func attempt[R any](ctx context.Context, c *Client, e *endpoint, again retryPolicy, f request[R]) (res R, sent bool, err error) {
+	isImpatient := c.isFirstContact() || c.cfg.ConnectTimeout > 0
 	if len(c.endpoints()) == 1 || e.conn.Load().stream.Load() != nil { // calls that share a stream are too frequent for a timer each
-		return callWhenConnected(ctx, c, e, f)
+		return callWhenConnected(ctx, c, e, isImpatient, f)
 	}
 	limited, abandon := context.WithCancelCause(ctx)
 	defer abandon(nil)
@@ -86,7 +87,7 @@ func attempt[R any](ctx context.Context, c *Client, e *endpoint, again retryPoli
 		}
 	})
 	defer timer.Stop()
-	res, sent, err = callWhenConnected(limited, c, e, f)
+	res, sent, err = callWhenConnected(limited, c, e, isImpatient, f)
 	if context.Cause(limited) != errAbandoned {
 		return res, sent, err
 	}
@@ -102,13 +103,19 @@ func attempt[R any](ctx context.Context, c *Client, e *endpoint, again retryPoli
 
 func (e *endpoint) isConnecting() bool { return e.conn.Load().GetState() == connectivity.Connecting }
 
-// callWhenConnected is like callEndpoint. But until the client has had a response, it waits only
-// [Config.DialTimeout] for a connection, so that a wrong address is reported early. The handshake
-// continues for later calls.
-func callWhenConnected[R any](ctx context.Context, c *Client, e *endpoint, f request[R]) (res R, sent bool, err error) {
-	isFirstContact := serverKind(c.server.Load()) == unknownServer
-	if isFirstContact && e.conn.Load().outlasts(ctx, c.cfg.DialTimeout) {
-		return res, false, e.notSent(kv.ErrTimeout)
+// isFirstContact reports whether no endpoint has responded yet, so that the addresses may be wrong.
+func (c *Client) isFirstContact() bool { return serverKind(c.server.Load()) == unknownServer }
+
+// callWhenConnected is like callEndpoint, but an impatient call waits only [Config.DialTimeout] for
+// a connection. The handshake continues for later calls.
+func callWhenConnected[R any](ctx context.Context, c *Client, e *endpoint, isImpatient bool, f request[R]) (res R, sent bool, err error) {
+	if conn := e.conn.Load(); isImpatient && conn.GetState() != connectivity.Ready {
+		e.callsInProgress.Add(1) // for watchStalls
+		isLate := conn.outlasts(ctx, c.cfg.DialTimeout)
+		e.callsInProgress.Add(-1)
+		if isLate {
+			return res, false, e.notSent(kv.ErrTimeout)
+		}
 	}
 	return callEndpoint(ctx, e, f)
 }

@@ -93,8 +93,8 @@ func testRequestsOfIdleMachine(t *testing.T) {
 	}
 	rate := float64(machine.requests.Load()) / seconds
 	t.Logf("%.3f requests per second", rate)
-	if rate > 0.82 { // the jitter can add a renewal to each lease
-		t.Errorf("%.2f requests per second, want 0.8", rate)
+	if rate > 1.02 { // the jitter can add a renewal to each lease
+		t.Errorf("%.2f requests per second, want 1", rate)
 	}
 
 	stopServer()

@@ -82,7 +82,7 @@ func (c *Client) sendHTTP(ctx context.Context, again retryPolicy, method, path s
 		if again == harmless && hasAlternative {
 			defer c.afterOvertaking(limited, e, abandon).Stop()
 		}
-		text, sent, err := withSession(limited, e, func() ([]byte, bool, error) { return e.callHTTP(limited, method, path, body) })
+		text, sent, err := withSession(limited, e, func() ([]byte, bool, error) { return e.callHTTP(limited, again, method, path, body) })
 		abandoned := limited.Err() != nil && ctx.Err() == nil
 		abandon()
 		if err == nil {
@@ -171,6 +171,9 @@ func (e *endpoint) newHTTPEndpoint(cfg *Config, secure bool) httpEndpoint {
 		if err != nil {
 			return nil, err
 		}
+		if giveUp, ok := ctx.Value(slowHandshakeKey{}).(func()); ok {
+			defer time.AfterFunc(cfg.DialTimeout, giveUp).Stop()
+		}
 		ctx, cancel := context.WithTimeout(ctx, cfg.handshakeTimeout)
 		defer cancel()
 		conn := tls.Client(raw, tlsFor(e.target, cfg.tls()))
@@ -193,9 +196,23 @@ func (e *endpoint) newHTTPEndpoint(cfg *Config, secure bool) httpEndpoint {
 	}}
 }
 
-// callHTTP makes one request. sent reports whether the server may have received it.
-func (e *endpoint) callHTTP(ctx context.Context, method, path string, body []byte) (text []byte, sent bool, err error) {
+// slowHandshakeKey is the context key of a function that ends a request whose handshake exceeds
+// [Config.DialTimeout]. The transport finishes the handshake for a later request.
+type slowHandshakeKey struct{}
+
+// callHTTP makes one request. sent reports whether the server may have received it. Only a harmless
+// request waits for a slow handshake, because another endpoint can overtake it.
+func (e *endpoint) callHTTP(ctx context.Context, again retryPolicy, method, path string, body []byte) (text []byte, sent bool, err error) {
 	var connected atomic.Bool
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	if again != harmless {
+		ctx = context.WithValue(ctx, slowHandshakeKey{}, func() {
+			if !connected.Load() {
+				cancel(context.DeadlineExceeded)
+			}
+		})
+	}
 	traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }})
 	req, err := http.NewRequestWithContext(traced, method, e.http.base+path, bytes.NewReader(body))
 	if err != nil {

@@ -104,7 +104,7 @@ func (s *session) exchange(ctx context.Context, e *endpoint, old *map[string]str
 // postJWT sends the request for a login to e.
 func (e *endpoint) postJWT(ctx context.Context, request wire.JWTLogin) (login wire.ExternalLogin, _ error) {
 	body, _ := json.Marshal(request) // the type is valid
-	response, _, err := e.callHTTP(context.WithValue(ctx, anonymousKey{}, true), http.MethodPost, wire.ExchangeJWT.Path, body)
+	response, _, err := e.callHTTP(context.WithValue(ctx, anonymousKey{}, true), neverRetry, http.MethodPost, wire.ExchangeJWT.Path, body)
 	if err == nil {
 		err = json.Unmarshal(response, &login)
 	}

@@ -34,6 +34,7 @@ func (e *endpoint) nextOvertaking() <-chan struct{} { return *e.overtaken.Load()
 
 // overtake moves the client away from the endpoint slow, and lets the calls there follow.
 func (c *Client) overtake(slow, fast *endpoint) {
+	c.refresh()
 	c.current.CompareAndSwap(slow, fast)
 	close(*slow.overtaken.Swap(new(make(chan struct{}))))
 }

@@ -16,6 +16,7 @@ var _ kv.ReaderRegistry = (*Client)(nil)
 func (c *Client) ReportReader(ctx context.Context, r kv.ConfigReader) error {
 	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()
+	defer context.AfterFunc(c.ctx, cancel)() // Close ends the wait for a token
 	if c.reportTimedOut.Load() && !c.budget.await(ctx) {
 		return unavailable(nothingDone+"the members have not responded to earlier requests", kv.ErrUnavailable, ctx.Err())
 	}

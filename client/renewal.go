@@ -58,12 +58,20 @@ func (c *Client) awaitRenewal(ctx context.Context) {
 }
 
 func (r *renewal) attempt(ctx context.Context, e *endpoint) (_ *pb.LeaseKeepAliveResponse, sent bool, _ error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
+	ctx, abandon := context.WithCancelCause(ctx)
+	defer abandon(nil)
 	overtaken := e.nextOvertaking()
-	timer := time.AfterFunc(r.patience(), func() { r.copyWhileWaiting(ctx, e, overtaken) })
+	timer := time.AfterFunc(r.patience(), func() {
+		r.copyWhileWaiting(ctx, e, overtaken)
+		abandon(errAbandoned)
+	})
 	defer timer.Stop()
-	return callWhenConnected(ctx, r.client, e, r.send)
+	// A renewal waits for a slow handshake despite Config.ConnectTimeout: its copies fail over.
+	response, sent, err := callWhenConnected(ctx, r.client, e, r.client.isFirstContact(), r.send)
+	if err != nil && context.Cause(ctx) == errAbandoned {
+		err = e.loginFailure(kv.ErrTimeout)
+	}
+	return response, sent, err
 }
 
 // patience returns the time until an attempt sends its first copy.
@@ -82,9 +90,14 @@ func (r *renewal) send(ctx context.Context, conn *connection, opts ...grpc.CallO
 }
 
 // copyWhileWaiting sends copies until ctx, the context of the attempt at the endpoint slow, ends.
+// It returns earlier if the attempt must give up its login, for which the copies would only wait.
 func (r *renewal) copyWhileWaiting(ctx context.Context, slow *endpoint, overtaken <-chan struct{}) {
 	c := r.client
 	for ctx.Err() == nil {
+		blocksCopies := c.session.isLoggingIn() && len(c.endpoints()) > 1
+		if blocksCopies && c.budget.takeForRenewal() {
+			return
+		}
 		pause := 2 * c.cfg.Stall
 		if isClosed(overtaken) { // another call has paid for the move
 			overtaken = nil
@@ -114,6 +127,9 @@ func (r *renewal) startCopy(slow *endpoint) bool {
 		return false
 	}
 	go r.runCopy(slow, target)
+	if target == slow { // behind a TCP proxy, only a new connection reaches another member
+		go r.client.probe(r.ctx, slow, func() bool { return true })
+	}
 	return true
 }
 
@@ -131,24 +147,17 @@ func (r *renewal) reserveTarget(slow *endpoint, failed []*endpoint) *endpoint {
 	return nil
 }
 
-// runCopy sends a copy to the reserved target. After an error, the copy goes on to other endpoints
-// like any call, until the renewal ends.
+// runCopy sends a copy to the reserved target. After an error, the copy goes on to the next
+// endpoint, but it visits each only once.
 func (r *renewal) runCopy(slow, target *endpoint) {
-	pause := r.client.newBackoff()
 	var failed []*endpoint
-	for {
-		if target != nil {
-			r.sendCopy(slow, target)
-			target.openCopy.Store(nil)
-			failed = append(failed, target)
-		} else {
-			pause.Wait(r.ctx)
-			failed = nil
-		}
-		if r.ctx.Err() != nil || r.client.ctx.Err() != nil {
+	for ; target != nil; target = r.reserveTarget(slow, failed) {
+		r.sendCopy(slow, target)
+		target.openCopy.Store(nil)
+		if r.ctx.Err() != nil {
 			return
 		}
-		target = r.reserveTarget(slow, failed)
+		failed = append(failed, target)
 	}
 }
 

@@ -25,7 +25,7 @@ func (c *Client) watchStalls(ctx context.Context) {
 			waiting := e.callsInProgress.Load() > 0
 			stalled := e.wasWaiting && waiting && e.reads.Load() == e.seenReads
 			if stalled {
-				c.probe(ctx, e)
+				c.probe(ctx, e, c.budget.take)
 			}
 			ended := e.endedCalls.Load()
 			if unused := !waiting && ended == e.seenEnded; unused {
@@ -38,13 +38,28 @@ func (c *Client) watchStalls(ctx context.Context) {
 	}
 }
 
-// probe sends a health check to the endpoint e, and replaces a connection that then delivers no
-// data at all. One token pays for the check and the new connection. A handshake has its own limit.
-func (c *Client) probe(ctx context.Context, e *endpoint) {
-	conn := e.conn.Load()
-	if conn.GetState() != connectivity.Ready || !c.budget.take() {
+// probe replaces the connection to e if it hangs. pay takes one token for the check and the new
+// connection.
+func (c *Client) probe(ctx context.Context, e *endpoint, pay func() bool) {
+	if !e.isProbed.CompareAndSwap(false, true) {
 		return
 	}
+	defer e.isProbed.Store(false)
+	conn := e.conn.Load()
+	state := conn.GetState()
+	// Nothing can overtake a handshake at the only endpoint, which may be a proxy.
+	isOnlyHandshake := state == connectivity.Connecting && len(c.endpoints()) == 1
+	switch {
+	case state == connectivity.Ready && pay():
+		c.replaceIfSilent(ctx, e, conn)
+	case isOnlyHandshake && pay():
+		c.replaceIfSlower(ctx, e, conn)
+	}
+}
+
+// replaceIfSilent sends a health check, and replaces conn if it then delivers no data at all.
+func (c *Client) replaceIfSilent(ctx context.Context, e *endpoint, conn *connection) {
+	reads := e.reads.Load()
 	limited, cancel := context.WithTimeout(ctx, 2*c.cfg.Stall)
 	defer cancel()
 	if responds(limited, conn) || ctx.Err() != nil {
@@ -55,8 +70,23 @@ func (c *Client) probe(ctx context.Context, e *endpoint) {
 	if len(c.endpoints()) > 1 {
 		c.awaitRenewal(ctx)
 	}
-	if e.reads.Load() == e.seenReads {
-		_ = e.reconnect(conn) // an error can only come from closing conn, and the calls end anyway
+	if e.reads.Load() == reads {
+		e.reconnect(conn)
+	}
+}
+
+// replaceIfSlower opens a second connection, and uses it if it is ready before conn.
+func (c *Client) replaceIfSlower(ctx context.Context, e *endpoint, conn *connection) {
+	second, err := e.dial()
+	if err != nil {
+		return
+	}
+	second.outlasts(ctx, c.cfg.DialTimeout)
+	isFaster := second.GetState() == connectivity.Ready && conn.GetState() != connectivity.Ready
+	if isFaster {
+		e.replace(conn, second)
+	} else {
+		_ = second.Close() // it is unused
 	}
 }
 
@@ -81,7 +111,7 @@ func (c *Client) stopDialing(e *endpoint) {
 	conn := e.conn.Load()
 	isLeft := e != c.current.Load() && !e.isLearned()
 	if isLeft && conn.GetState() == connectivity.TransientFailure {
-		_ = e.reconnect(conn) // the new connection is idle until its first call
+		e.reconnect(conn) // the new connection is idle until its first call
 	}
 }
 

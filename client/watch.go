@@ -229,9 +229,9 @@ func (f *watch) runStream(ctx context.Context, e *endpoint) error {
 			return err
 		}
 		answered()
+		f.endTurn()
 		if r.Created && !r.Canceled {
 			f.accepted = true
-			f.endTurn()
 			if err := f.checkCluster(ctx, r.Header); err != nil {
 				return err
 			}

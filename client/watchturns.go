@@ -4,6 +4,7 @@ import (
 	"container/list"
 	"context"
 	"sync"
+	"time"
 )
 
 // watchesPerTurn is the number of waiting watches for which one more may resume at the same time.
@@ -25,7 +26,12 @@ func (c *Client) awaitWatchTurn(ctx context.Context) (end func()) {
 		return func() {}
 	}
 	c.awaitRenewal(ctx)
-	return sync.OnceFunc(c.watchTurns.end)
+	endOnce := sync.OnceFunc(c.watchTurns.end)
+	limit := time.AfterFunc(maxOpenStalls*c.budget.stall, endOnce) // a watch that hangs must not stop the others
+	return func() {
+		limit.Stop()
+		endOnce()
+	}
 }
 
 func (t *watchTurns) take(ctx context.Context) bool {

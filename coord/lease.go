@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/concord-kv/concord/internal/keys/retry"
@@ -44,8 +45,9 @@ type Lease struct {
 	shared    bool          // several locks can use the lease
 	requested time.Duration // the TTL that the caller has asked for
 
-	renewals  sync.WaitGroup
-	closeOnce turn.Once
+	renewals     sync.WaitGroup
+	openRenewals atomic.Int32
+	closeOnce    turn.Once
 
 	// The mutex of the keeper guards the following fields. Their times are those of leaseNow.
 
@@ -264,7 +266,8 @@ func (l *Lease) extend(sent time.Time, ttl time.Duration) {
 // renew sends one keep-alive request. The next renewal starts on time, even if this request is
 // still waiting for its response.
 func (l *Lease) renew(sent time.Time) {
-	ctx, cancel := context.WithDeadline(l.ctx, l.renewalDeadline())
+	ctx, cancel := context.WithDeadline(l.ctx, l.beginRenewal())
+	defer l.openRenewals.Add(-1)
 	defer cancel()
 	res, err := l.store.KeepAlive(ctx, l.id)
 	if errors.Is(err, kv.ErrLeaseNotFound) {
@@ -286,14 +289,17 @@ func (l *Lease) renew(sent time.Time) {
 	}
 }
 
-// renewalDeadline returns the deadline of a renewal that starts now. It is at least as far away as
-// that of a punctual renewal, because an earlier one that is still open may extend the lease. If
-// the lease is lost instead, its context ends the renewal.
-func (l *Lease) renewalDeadline() time.Time {
+// beginRenewal returns the deadline of a renewal that starts now. While an earlier one is open and
+// may extend the lease, the new one gets the time of a punctual renewal. If the lease is lost
+// instead, its context ends the renewal.
+func (l *Lease) beginRenewal() (deadline time.Time) {
+	left := time.Until(l.Deadline())
 	l.keeper.mu.Lock()
-	usualTime := l.ttl - l.ttl/5 - l.ttl/3
-	l.keeper.mu.Unlock()
-	return time.Now().Add(max(usualTime, time.Until(l.Deadline())))
+	defer l.keeper.mu.Unlock()
+	if l.openRenewals.Add(1) > 1 {
+		left = max(left, l.ttl-l.ttl/5-l.ttl/3)
+	}
+	return time.Now().Add(left)
 }
 
 func (l *Lease) setRevoked() {
