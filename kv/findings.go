@@ -262,7 +262,7 @@ func (o *Overview) dataFindings() (all findings) {
 				"alarm %v was raised for %s: no majority of the voters has the same data", a.Type, subject).Command = recoverCommand
 		} else if a.Type == AlarmNoSpace {
 			all.add(kinds.Alarm, fmt.Sprint(a.Type, " of ", subject), "the data has reached the storage quota: raise the quota, "+
-				"or delete keys and compact the history; then clear the alarm",
+				"or delete keys and compact the old revisions; then clear the alarm",
 				"alarm %v was raised for %s", a.Type, subject).Command = clearAlarm
 		} else if a.Type != AlarmDataMismatch {
 			all.add(kinds.Alarm, fmt.Sprint(a.Type, " of ", subject), "remove the cause, then clear the alarm",

@@ -22,13 +22,16 @@ type resolver struct {
 	config        func(servers []netip.AddrPort, domains []string) string
 }
 
+// needsAddresses is for resolvers that do not follow a CNAME record into another domain.
+const needsAddresses = "\n# Register instances by IP address: this resolver finds no address for one with a host name."
+
 var resolvers = []resolver{
 	{
 		"systemd-resolved", "Write these lines to /etc/systemd/resolved.conf.d/concord.conf (systemd 246 or later).",
 		"systemctl restart systemd-resolved", resolvedConfig,
 	},
-	{"dnsmasq", "Write these lines to /etc/dnsmasq.d/concord.conf.", "systemctl restart dnsmasq", dnsmasqConfig},
-	{"coredns", "Add these lines to the Corefile.", "kill -USR1 $(pidof coredns)", coreDNSConfig},
+	{"dnsmasq", "Write these lines to /etc/dnsmasq.d/concord.conf." + needsAddresses, "systemctl restart dnsmasq", dnsmasqConfig},
+	{"coredns", "Add these lines to the Corefile." + needsAddresses, "kill -USR1 $(pidof coredns)", coreDNSConfig},
 	{"unbound", "Write these lines to /etc/unbound/unbound.conf.d/concord.conf.", "systemctl restart unbound", unboundConfig},
 }
 
