@@ -47,6 +47,7 @@ class Relay(socketserver.ThreadingTCPServer):
         self.address = f"127.0.0.1:{self.server_address[1]}"
         self.silent = self.loses_responses = False
         self.delay = 0.0
+        self.connections = 0
         threading.Thread(target=self.serve_forever, args=(0.02,), daemon=True).start()
 
     def __exit__(self, *error: object) -> None:
@@ -55,6 +56,7 @@ class Relay(socketserver.ThreadingTCPServer):
 
     def finish_request(self, request: object, client_address: object) -> None:
         assert isinstance(request, socket.socket)
+        self.connections += 1
         with suppress(OSError), socket.create_connection(("127.0.0.1", int(ADDRESS.split(":")[1]))) as member:
             while True:
                 source = select.select([request, member], [], [])[0][0]

@@ -93,7 +93,9 @@ class Callbacks(Case):
     def test_unused_client_closes_its_connections(self) -> None:
         client = concord.Client(timeout=LONG)
         client.get(self.name)
-        connections = [connection for transport in client._async._transports.values() for connection in transport._connections]
+        connections = [
+            connection for transport in client._async._transports.values() for connection in transport.failover.pool._connections
+        ]
         self.assertTrue(connections)
         del client
         until(lambda: gc.collect() >= 0 and all(connection.closed for connection in connections))

@@ -24,12 +24,13 @@ from concord._cachefile import CacheFile, Saved, decode, encode
 
 SAMPLE = Path(__file__).parents[2].joinpath("testdata/format-1.cache").read_bytes()
 FORKING = """if True:
-    import concord, os, sys
+    import concord, os, signal, sys
     config = concord.Client(profile=sys.argv[1], timeout=1).config(sys.argv[2], cache=sys.argv[3])
     print(config.from_cache, flush=True)
     if child := os.fork():
         os.waitpid(child, 0)
     else:
+        signal.alarm(int(sys.argv[4]))  # a child that hangs would keep the pipes of the test open
         input()
         print(config.value["port"])
 """
@@ -117,7 +118,7 @@ class Cache(Case):
     def test_child_starts_with_the_values_of_a_cluster_that_has_returned(self) -> None:
         self.save()
         relay, profile = self.outage()
-        line = [sys.executable, "-c", FORKING, profile, self.prefix, str(self.path)]
+        line = [sys.executable, "-c", FORKING, profile, self.prefix, str(self.path), str(LONG // 2)]
         with subprocess.Popen(line, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, bufsize=0) as process:
             self.assertEqual(some(process.stdout).readline(), b"True\n")
             self.client.put(f"{self.prefix}port", "2")

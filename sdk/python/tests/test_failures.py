@@ -12,7 +12,8 @@ from unittest import mock
 from support import ADDRESS, LONG, Case, Relay, command, some, until
 
 import concord
-from concord._transport import Transport, now
+from concord._time import now
+from concord._transport import Transport
 from concord._wire import Request
 
 

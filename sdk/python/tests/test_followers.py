@@ -9,7 +9,7 @@ from unittest import mock
 
 from support import Case, Relay, until
 
-from concord import ConcordError, UnavailableError
+from concord import ConcordError
 from concord._stream import Stream
 from concord._transport import Transport
 from concord._wire import Request
@@ -23,14 +23,15 @@ class Followers(Case):
             return data
 
         @asynccontextmanager
-        async def send(transport: Transport, endpoint: Any, request: Request, patience: float) -> AsyncIterator[Any]:
+        async def send(transport: Transport, attempt: Any, request: Request) -> AsyncIterator[Any]:
             # The member rejects an unknown name as an old member rejects the original.
             query = {f"unknown-{name}" if name in self.unknown else name: value for name, value in request.query.items()}
             self.streams += "heartbeat" in query
-            async with exchange(transport, endpoint, replace(request, query=query), patience) as response:
+            async with exchange(transport, attempt, replace(request, query=query)) as response:
                 if query.get("digest") and self.digests == "slow":
-                    await asyncio.sleep(patience)
-                    raise UnavailableError("no response", code="unavailable", outcome_unknown=True)
+                    attempt.status = 0
+                    attempt.connection.data_received = lambda data: None
+                    await asyncio.Event().wait()
                 if query.get("digest") and self.digests == "failing":
                     raise ConcordError("cannot compute the digest", code="internal")
                 yield response

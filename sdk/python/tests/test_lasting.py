@@ -43,10 +43,10 @@ def alarm() -> Iterator[None]:
 
 class LastingFailures(Case):
     def setUp(self) -> None:
-        def record(transport: Transport, endpoint: Any, request: Request, patience: float) -> Any:
+        def record(transport: Transport, attempt: Any, request: Request) -> Any:
             if request.path == "/v1/leases":
                 self.grants.append(time.monotonic())
-            return exchange(transport, endpoint, request, patience)
+            return exchange(transport, attempt, request)
 
         super().setUp()
         self.grants: list[float] = []

@@ -57,10 +57,13 @@ export class SchemaError extends ConcordError {}
 /** The client is closed. */
 export class ClosedError extends ConcordError {}
 
+/** The timeout of one attempt. A program receives it only as the cause of an error. */
+export class NoResponseError extends UnavailableError {}
+
 // A minifier renames classes, but not properties.
 for (const [value, Class] of Object.entries({
   ConcordError, SettingsError, UnavailableError, AccessError, ConditionFailedError, LockHeldError, LostError, PositionLostError,
-  QuotaError, SchemaError, ClosedError,
+  QuotaError, SchemaError, ClosedError, NoResponseError,
 })) {
   Object.defineProperty(Class, 'name', { value });
   Object.defineProperty(Class.prototype, markOf(value), {});
@@ -97,6 +100,11 @@ export function unavailable(message: string, details: Details = {}): Unavailable
 export function isTemporary(error: unknown): boolean {
   if (!(error instanceof ConcordError) || hasReason(error, 'REQUEST_TOO_OLD', 'NO_SPACE', 'QUOTA_EXCEEDED')) return false;
   return ['unavailable', 'canceled', 'resource_exhausted', 'data_loss'].includes(error.code) || error.reason === 'AUTH_OLD_REVISION';
+}
+
+/** Reports whether a call has failed while a member was silent, and not only with definite errors. */
+export function isTimeout(error: unknown): boolean {
+  return error instanceof ConcordError && error.cause instanceof NoResponseError;
 }
 
 export function hasReason(error: unknown, ...reasons: Schemas['Error']['reason'][]): boolean {

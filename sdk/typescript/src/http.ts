@@ -2,23 +2,17 @@
 // the names of locks.
 
 import http, { type IncomingMessage } from 'node:http';
-import https from 'node:https';
-import { isIP } from 'node:net';
-import { checkServerIdentity, type ConnectionOptions } from 'node:tls';
+import type https from 'node:https';
+import net, { isIP, type Socket } from 'node:net';
+import tls, { checkServerIdentity, type ConnectionOptions } from 'node:tls';
+import type { Attempt } from './attempt.js';
+import { promptMs, type Budget } from './budget.js';
 import { ConcordError, fromJSON, toError, unavailable } from './errors.js';
 import { hostOf, type Endpoint, type Members } from './members.js';
 import { readTLS, type Settings, type TLS } from './settings.js';
 import { contentOf, delayMs, target, type Request, type Schemas } from './wire.js';
 
 const tlsReloadMs = 5000;
-
-export interface Attempt {
-  endpoint: Endpoint;
-  token: string;
-  /** The time without data after which the attempt fails. */
-  patienceMs: number;
-  signal: AbortSignal;
-}
 
 /** The options of a request without a body, as data that can be passed to another thread. */
 export interface PlainRequest extends https.RequestOptions {
@@ -29,36 +23,51 @@ export interface PlainRequest extends https.RequestOptions {
 /** The connections of a client. They use no proxy, and idle ones do not keep the process alive. */
 export class Connections {
   readonly #members: Members;
+  readonly #budget: Budget;
+  readonly #sockets = new Set<Socket>();
   #tls: TLS & { settings: Settings; readAt: number };
 
-  constructor(members: Members) {
+  constructor(members: Members, budget: Budget) {
     this.#members = members;
+    this.#budget = budget;
     this.#tls = this.#readTLS();
   }
 
   /** Sends a request, and returns a successful response whose body is unread. */
-  async open(request: Request, { endpoint, token, patienceMs, signal }: Attempt): Promise<Response> {
-    signal.throwIfAborted();
+  async open(request: Request, attempt: Attempt): Promise<Response> {
+    const { endpoint, signal } = attempt;
     const content = contentOf(request);
-    const { url } = endpoint;
-    const secure = url.protocol === 'https:';
-    endpoint.agent ??= secure ? new https.Agent({ keepAlive: true, maxCachedSessions: 0 }) : new http.Agent({ keepAlive: true });
-    const options = { ...httpOptions(request, content, endpoint, token), agent: endpoint.agent };
-    const outgoing = secure ? https.request({ ...options, ...this.#tlsOptions(url) }) : http.request(options);
-    const abort = () => outgoing.destroy();
-    signal.addEventListener('abort', abort);
-    outgoing.once('close', () => signal.removeEventListener('abort', abort));
-
-    let sent = false;
-    outgoing.once('socket', (socket) => {
-      if (outgoing.reusedSocket) sent = true;
-      else socket.once(secure ? 'secureConnect' : 'connect', () => (sent = true));
+    const connection = await endpoint.pool.take(attempt, this.#budget, () => this.#connect(endpoint));
+    let outgoing: http.ClientRequest;
+    try {
+      signal.throwIfAborted();
+      outgoing = http.request({ ...httpOptions(request, content, endpoint, attempt.token), agent: connection.agent });
+    } catch (error) {
+      endpoint.pool.release(connection);
+      throw error;
+    }
+    attempt.connection = connection;
+    attempt.delayMs = delayMs(request);
+    attempt.isSent = true;
+    attempt.recordProgress();
+    outgoing.once('close', () => {
+      if (attempt.connection === connection) attempt.connection = undefined;
+      connection.activeAt = performance.now();
+      endpoint.pool.release(connection);
     });
     const head = new Promise<IncomingMessage>((resolve, reject) => outgoing.on('response', resolve).on('error', reject).end(content));
-    const response = new Response(await within(patienceMs + delayMs(request), head, outgoing, () => sent));
-    if (response.status >= 300) throw fromJSON(await response.json<Schemas['Error']>(patienceMs));
-    endpoint.failures = 0;
+    const sentAt = performance.now();
+    const response = new Response(await receive(head, attempt), attempt);
+    if (performance.now() - sentAt < promptMs) {
+      this.#budget.recordPromptResponse();
+      endpoint.pool.forgive();
+    }
+    if (attempt.status >= 300) throw fromJSON(await response.json<Schemas['Error']>());
     return response;
+  }
+
+  close(): void {
+    for (const socket of this.#sockets) socket.destroy();
   }
 
   describe(request: Request, endpoint: Endpoint, token: string): PlainRequest {
@@ -66,6 +75,14 @@ export class Connections {
     if (endpoint.url.protocol !== 'https:') return options;
     const serverName = this.#serverName(endpoint.url);
     return { ...options, ...this.#tls.options, serverName, servername: isIP(serverName) ? '' : serverName };
+  }
+
+  #connect({ url, address }: Endpoint): Socket {
+    const secure = url.protocol === 'https:';
+    const place = { host: address, port: Number(url.port || (secure ? 443 : 80)) };
+    const socket = secure ? tls.connect({ ...place, ...this.#tlsOptions(url) }) : net.connect(place);
+    this.#sockets.add(socket);
+    return socket.once('close', () => this.#sockets.delete(socket));
   }
 
   #serverName(url: URL): string {
@@ -109,27 +126,31 @@ function httpOptions(request: Request, content: Uint8Array, { url, address }: En
 }
 
 export class Response {
-  readonly status: number;
   readonly cookies: string[];
   readonly #message: IncomingMessage;
+  readonly #attempt: Attempt;
   readonly #parts: AsyncIterator<string, undefined>;
 
-  constructor(message: IncomingMessage) {
-    this.status = message.statusCode ?? 0;
+  constructor(message: IncomingMessage, attempt: Attempt) {
+    const retryAfter = message.headers['retry-after'] ?? '';
+    if (/^\d+$/.test(retryAfter)) attempt.retryAt = performance.now() + 1000 * Number(retryAfter);
+    attempt.status = message.statusCode ?? 0;
+    attempt.delayMs = 0;
+    this.#attempt = attempt;
     this.cookies = message.headers['set-cookie'] ?? [];
     this.#message = message;
     this.#parts = message.setEncoding('utf8')[Symbol.asyncIterator]() as AsyncIterator<string, undefined>;
   }
 
   /** Returns the next part of the body, or undefined at its end. */
-  async read(patienceMs: number): Promise<string | undefined> {
-    return (await within(patienceMs, this.#parts.next(), this.#message, () => true)).value;
+  async read(): Promise<string | undefined> {
+    return (await receive(this.#parts.next(), this.#attempt)).value;
   }
 
-  async json<T>(patienceMs: number): Promise<T> {
+  async json<T>(): Promise<T> {
     let text = '';
-    for (let part; (part = await this.read(patienceMs)) !== undefined; ) text += part;
-    const { status } = this;
+    for (let part; (part = await this.read()) !== undefined; ) text += part;
+    const { status } = this.#attempt;
     try {
       const body: unknown = JSON.parse(text);
       if (body && typeof body === 'object' && (status < 300 || ('code' in body && 'message' in body))) return body as T;
@@ -145,14 +166,13 @@ export class Response {
   }
 }
 
-async function within<T>(ms: number, result: Promise<T>, stream: { destroy(error: Error): void }, sent: () => boolean): Promise<T> {
-  const timer = setTimeout(() => stream.destroy(new Error('no response')), ms);
+async function receive<T>(data: Promise<T>, attempt: Attempt): Promise<T> {
   try {
-    return await result;
+    const result = await data;
+    attempt.recordProgress();
+    return result;
   } catch (cause) {
-    const { message } = toError(cause);
-    throw unavailable(message, { cause, outcomeUnknown: sent() });
-  } finally {
-    clearTimeout(timer);
+    attempt.signal.throwIfAborted();
+    throw unavailable(toError(cause).message, { cause, outcomeUnknown: true });
   }
 }

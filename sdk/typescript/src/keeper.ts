@@ -4,10 +4,11 @@
 // request therefore cannot affect a later owner.
 
 import { randomBytes } from 'node:crypto';
+import { defaultPatienceMs } from './attempt.js';
 import { LockHeldError, LostError, toError, UnavailableError } from './errors.js';
 import { Failures } from './failures.js';
 import { leaseNow, maxDelayMs, Scope, sleep, unlessAborted, type Abortable } from './signals.js';
-import { defaultPatienceMs, type Transport } from './transport.js';
+import type { Transport } from './transport.js';
 import { duration, rejectUnknown, withQuery, type Request, type Schemas } from './wire.js';
 
 /** The rest of the TTL is the time in which the owner stops its work. */

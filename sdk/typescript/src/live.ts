@@ -2,11 +2,11 @@
 // service.
 
 import { isDeepStrictEqual } from 'node:util';
+import { defaultPatienceMs } from './attempt.js';
 import { ClosedError, toError } from './errors.js';
 import { Failures } from './failures.js';
 import { sleep, unlessAborted } from './signals.js';
 import type { Stream } from './stream.js';
-import { defaultPatienceMs } from './transport.js';
 
 /** Converts an event to the new value. It returns undefined if nothing has changed. */
 export type Decoder<Data, T> = (data: Data) => Promise<{ value: T } | undefined>;

@@ -2,9 +2,9 @@
 
 import { randomInt } from 'node:crypto';
 import { lookup } from 'node:dns/promises';
-import type { Agent } from 'node:http';
 import { isIP } from 'node:net';
 import { toError } from './errors.js';
+import { Pool } from './pool.js';
 import { members, reloaded, type Settings } from './settings.js';
 import { Scope, sleep } from './signals.js';
 
@@ -16,16 +16,12 @@ const lookupGraceMs = 250;
 export class Endpoint {
   /** The number of failures since the last success. */
   failures = 0;
-  agent: Agent | undefined;
+  readonly pool = new Pool();
 
   constructor(readonly url: URL, readonly address: string) {}
 
   get label(): string {
     return this.address === hostOf(this.url) ? this.url.host : `${this.url.host} (${this.address})`;
-  }
-
-  closeIdle(): void {
-    for (const socket of Object.values(this.agent?.freeSockets ?? {}).flat()) socket?.destroy();
   }
 }
 
@@ -37,6 +33,11 @@ interface Name {
 }
 
 export class Members {
+  /**
+   * The member that has responded while its predecessor was silent. It is the best one until it
+   * fails.
+   */
+  chosen: Endpoint | undefined;
   #names: Name[] = [];
   #refreshedAt = -Infinity;
   #startedAt = -Infinity;
@@ -49,9 +50,16 @@ export class Members {
     return this.#names.flatMap((name) => name.endpoints);
   }
 
-  /** The known endpoints, with the fewest failures first. */
+  /** The known endpoints, with the best one first. */
   get ranked(): Endpoint[] {
-    return this.known.sort((a, b) => a.failures - b.failures);
+    const rank = (endpoint: Endpoint) => (endpoint === this.chosen ? -1 : endpoint.failures);
+    return this.known.sort((a, b) => rank(a) - rank(b));
+  }
+
+  recordFailure(endpoint: Endpoint): void {
+    endpoint.failures++;
+    if (endpoint === this.chosen) this.chosen = undefined;
+    this.refresh();
   }
 
   /** Describes the names without an address. */
@@ -96,7 +104,7 @@ export class Members {
   #change(edit: () => void): void {
     const old = this.known;
     edit();
-    for (const endpoint of old) if (!this.known.includes(endpoint)) endpoint.closeIdle();
+    for (const endpoint of old) if (!this.known.includes(endpoint)) endpoint.pool.closeIdle();
   }
 
   async #lookUp(name: Name): Promise<void> {

@@ -4,14 +4,17 @@
 import { randomBytes } from 'node:crypto';
 import { hostname } from 'node:os';
 import { isDeepStrictEqual } from 'node:util';
-import { toError } from './errors.js';
+import { defaultPatienceMs } from './attempt.js';
+import { isTimeout, toError } from './errors.js';
 import { sendAtExit } from './exit.js';
 import { Failures } from './failures.js';
 import { Scope, sleep } from './signals.js';
-import { defaultPatienceMs, type Transport } from './transport.js';
+import type { Transport } from './transport.js';
 import type { Request } from './wire.js';
 
 const renewalMs = 5000;
+/** A slow member needs time for a handshake and a response. A report expires after 20 s. */
+const timeoutMs = 10_000;
 
 export class Reporter {
   readonly #request: Request;
@@ -63,12 +66,16 @@ export class Reporter {
     const phaseMs = Math.random() * renewalMs;
     const what = 'the state of the configuration';
     const failures = new Failures(transport, `cannot report ${what}`, `can report ${what} again`);
+    let hasTimedOut = false;
     for (; !signal.aborted; this.#pause.abort()) {
+      if (hasTimedOut) await transport.failover.budget.spend(signal);
+      hasTimedOut = false;
       this.#pause = new Scope(signal);
       try {
-        await transport.send({ ...this.#request, body: this.#state }, { signal, timeoutMs: renewalMs });
+        await transport.send({ ...this.#request, body: this.#state }, { signal, timeoutMs });
         failures.end();
       } catch (error) {
+        hasTimedOut = isTimeout(error);
         if (!signal.aborted) failures.record(error);
       }
       await sleep(renewalMs - ((performance.now() + phaseMs) % renewalMs), this.#pause.signal);

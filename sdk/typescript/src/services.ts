@@ -1,4 +1,4 @@
-import { LostError } from './errors.js';
+import { isTimeout, LostError } from './errors.js';
 import { Failures } from './failures.js';
 import { Keeper, type LeaseOptions } from './keeper.js';
 import { Presence } from './presence.js';
@@ -95,6 +95,7 @@ export class Registration implements AsyncDisposable {
       } catch (error) {
         if (!signal.aborted) failures.record(error);
         await sleep(failures.pauseMs(), signal);
+        if (isTimeout(error)) await untilNextCheck(presence, signal); // a slow cluster must not receive more checks
       }
     }
     await presence.keeper.close();

@@ -1,6 +1,6 @@
 import { setMaxListeners } from 'node:events';
 import os from 'node:os';
-import { setTimeout } from 'node:timers/promises';
+import { setTimeout as delay } from 'node:timers/promises';
 
 export interface Abortable {
   /**
@@ -49,7 +49,7 @@ export class Scope extends AbortController {
 
 /** Resolves after a time, or as soon as the signal aborts. */
 export async function sleep(ms: number, signal?: AbortSignal): Promise<void> {
-  await setTimeout(Math.min(Math.max(ms, 0), maxDelayMs), undefined, { signal }).catch(() => undefined);
+  await delay(Math.min(Math.max(ms, 0), maxDelayMs), undefined, { signal }).catch(() => undefined);
 }
 
 /** Waits for a promise that other callers share, or rejects when the signal aborts. */
@@ -63,6 +63,36 @@ export async function unlessAborted<T>(promise: Promise<T>, signal: AbortSignal 
 
 export async function aborted(signal: AbortSignal): Promise<void> {
   if (!signal.aborted) await new Promise((resolve) => signal.addEventListener('abort', resolve, { once: true }));
+}
+
+/** Ends the sleep of one waiter early. It costs less than a signal, whose abort creates errors. */
+export class Alarm {
+  hasRung = false;
+  #wake: (() => void) | undefined;
+
+  ring(): void {
+    this.hasRung = true;
+    this.#wake?.();
+  }
+
+  reset(): void {
+    this.hasRung = false;
+  }
+
+  /** Resolves after a time, or as soon as the alarm has rung or the signal aborts. */
+  async wait(ms: number, signal?: AbortSignal): Promise<void> {
+    if (this.hasRung || signal?.aborted) return;
+    await new Promise<void>((resolve) => {
+      const wake = () => {
+        clearTimeout(timer);
+        signal?.removeEventListener('abort', wake);
+        resolve();
+      };
+      const timer = setTimeout(wake, Math.min(Math.ceil(ms), maxDelayMs));
+      signal?.addEventListener('abort', wake);
+      this.#wake = wake;
+    });
+  }
 }
 
 /** Limits the number of concurrent calls. */

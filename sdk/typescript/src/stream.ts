@@ -1,9 +1,10 @@
 // Server-sent events that continue at another member.
 
+import type { Attempt } from './attempt.js';
 import { AccessError, ConcordError, fromJSON, hasReason, isTemporary, toError, unavailable } from './errors.js';
-import type { Attempt, Response } from './http.js';
+import type { Response } from './http.js';
 import type { Endpoint } from './members.js';
-import { Scope, sleep } from './signals.js';
+import { Alarm, Scope, sleep } from './signals.js';
 import type { Transport } from './transport.js';
 import { withQuery, type Request, type Schemas } from './wire.js';
 
@@ -19,6 +20,12 @@ interface Event {
   data: unknown;
 }
 
+/** One connection of a stream. */
+interface Source {
+  attempt: Attempt;
+  events: AsyncGenerator<Event, never>;
+}
+
 export class Stream<Data> {
   /** Aborting it closes the stream. */
   readonly scope: Scope;
@@ -31,15 +38,16 @@ export class Stream<Data> {
   digest: (() => string | undefined) | undefined;
   readonly #request: Request;
   /**
-   * The members that have not compared the digest in time. The next attempt there downloads the
-   * state.
+   * The last attempt with a digest at each member. If it was too slow, the next one there downloads
+   * the state.
    */
-  readonly #slowDigests = new Set<Endpoint>();
-  #source: { endpoint: Endpoint; events: AsyncGenerator<Event, never> } | undefined;
+  readonly #digestAttempts = new Map<Endpoint, Attempt>();
+  #source: Source | undefined;
 
   constructor(readonly transport: Transport, request: Request, signal?: AbortSignal, public position?: string) {
     this.#request = request;
     this.scope = new Scope(signal, transport.closing.signal);
+    this.scope.signal.addEventListener('abort', () => this.#source?.attempt.giveUp());
   }
 
   /**
@@ -55,46 +63,71 @@ export class Stream<Data> {
   async #readEvent(timeoutMs: number): Promise<Event> {
     const { signal } = this.scope;
     signal.throwIfAborted();
-    if (this.#source) {
-      const { endpoint, events } = this.#source;
-      try {
-        return (await events.next()).value;
-      } catch (error) {
-        this.#source = undefined;
-        // Only the next request shows whether the access has ended, or just one login.
-        const noLogin = error instanceof AccessError && unavailable('the member has ended the stream, and no new login has succeeded yet');
-        this.interruption = { since: performance.now(), error: noLogin || toError(error) };
-        signal.throwIfAborted();
-        if (isTemporary(error)) this.transport.recordFailure(endpoint);
-        else if (!(error instanceof AccessError || hasReason(error, 'COMPACTED'))) throw error; // a login or a reset can help
-      }
-      await sleep(50, signal);
+    const source = this.#source;
+    if (!source) return this.#reconnect(timeoutMs);
+    const next = source.events.next();
+    if (await staysSilent(source.attempt, next)) {
+      this.interruption = { since: performance.now(), error: unavailable('no response') };
+      return this.#reconnect(timeoutMs, { source, next });
     }
+    try {
+      return (await next).value;
+    } catch (error) {
+      this.#source = undefined;
+      // Only the next request shows whether the access has ended, or just one login.
+      const noLogin = error instanceof AccessError && unavailable('the member has ended the stream, and no new login has succeeded yet');
+      this.interruption = { since: performance.now(), error: noLogin || toError(error) };
+      signal.throwIfAborted();
+      if (isTemporary(error)) this.transport.failover.members.recordFailure(source.attempt.endpoint);
+      else if (!isCurable(error)) throw error;
+    }
+    await sleep(50, signal);
+    return this.#reconnect(timeoutMs);
+  }
+
+  /**
+   * Returns the first event of a new connection, or the next one of the stalled connection if that
+   * is faster.
+   */
+  async #reconnect(timeoutMs: number, old?: { source: Source; next: Promise<{ value: Event }> }): Promise<Event> {
+    const { signal } = this.scope;
     const digest = this.interruption && this.digest?.();
     const request = withQuery(this.#request, { heartbeat, after: this.position, digest });
-    return this.transport.retry({ signal, timeoutMs }, async (attempt) => {
+    const kind = this.interruption ? 'resumed stream' : 'stream';
+    const stalled = old && {
+      attempt: old.source.attempt,
+      work: old.next.then(
+        ({ value }) => ({ source: old.source, event: value }),
+        (error: unknown) => Promise.reject(isCurable(error) ? unavailable(toError(error).message) : toError(error)),
+      ),
+    };
+    this.#source = undefined;
+    const { source, event } = await this.transport.retry({ signal, timeoutMs, kind, stalled }, async (attempt) => {
+      attempt.mayLinger = false;
       const events = readEvents(await this.#open(request, attempt));
-      const first = await events.next();
-      this.#source = { endpoint: attempt.endpoint, events };
-      this.interruption = undefined;
-      this.#slowDigests.clear();
-      return first.value;
+      return { source: { attempt, events }, event: (await events.next()).value };
     });
+    if (signal.aborted) source.attempt.giveUp();
+    this.#source = source;
+    this.interruption = undefined;
+    this.#digestAttempts.clear();
+    return event;
   }
 
   async #open(request: Request, attempt: Attempt): Promise<Response> {
     const { connections } = this.transport;
-    // If the download fails too, the digest was not the cause.
-    if (this.#slowDigests.delete(attempt.endpoint)) request = withQuery(request, download);
-    const started = performance.now();
+    const earlier = this.#digestAttempts.get(attempt.endpoint);
+    this.#digestAttempts.delete(attempt.endpoint); // if the download fails too, the digest was not the cause
+    if (earlier?.isSent) request = withQuery(request, download);
+    const hasDigest = Boolean(request.query?.digest);
+    if (hasDigest) this.#digestAttempts.set(attempt.endpoint, attempt);
     try {
       return await connections.open(request, attempt);
     } catch (error) {
       if (!(error instanceof ConcordError)) throw error;
-      const hasDigest = Boolean(request.query?.digest);
-      const isSlow = error.outcomeUnknown && performance.now() - started > attempt.patienceMs / 2;
+      const isSlow = error.outcomeUnknown && performance.now() - attempt.startedAt > attempt.patienceMs / 2;
       const isRefused = !isTemporary(error) && !(error instanceof AccessError);
-      if (hasDigest && isSlow) this.#slowDigests.add(attempt.endpoint);
+      if (!isSlow) this.#digestAttempts.delete(attempt.endpoint);
       if (error.code === 'invalid_argument' && optional.some((name) => request.query?.[name])) {
         const withoutOptional = Object.fromEntries(optional.map((name) => [name, undefined]));
         return connections.open(withQuery(request, { ...withoutOptional, ...download }), attempt);
@@ -103,6 +136,21 @@ export class Stream<Data> {
       throw error;
     }
   }
+}
+
+/** Reports whether a login or a reset can help after this end of a stream. */
+function isCurable(error: unknown): boolean {
+  return error instanceof AccessError || hasReason(error, 'COMPACTED');
+}
+
+/** Waits for the next event, and reports whether the connection has stopped to deliver data first. */
+async function staysSilent(attempt: Attempt, next: Promise<unknown>): Promise<boolean> {
+  const ended = new Alarm();
+  const ring = () => ended.ring();
+  void next.then(ring, ring);
+  // The program may not have read for a while, so the first wait has the full length.
+  for (let leftMs = silenceMs; leftMs > 0 && !ended.hasRung; leftMs = silenceMs - attempt.silenceMs) await ended.wait(leftMs);
+  return !ended.hasRung;
 }
 
 /** Yields the events of one connection. The parts of a large state are joined. */
@@ -124,7 +172,7 @@ async function* readFields(response: Response): AsyncGenerator<Map<string, strin
   let fields = new Map<string, string>();
   let rest = '';
   try {
-    for (let text; (text = await response.read(silenceMs)) !== undefined; ) {
+    for (let text; (text = await response.read()) !== undefined; ) {
       const lines = text.split('\n');
       lines[0] = rest + lines[0];
       rest = lines.pop() ?? '';

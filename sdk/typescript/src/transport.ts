@@ -1,34 +1,41 @@
 // Sends requests to the members: failover, retries, request IDs and logins.
 
 import { randomUUID } from 'node:crypto';
-import { AccessError, ClosedError, ConcordError, hasReason, isTemporary, LostError, toError, unavailable } from './errors.js';
+import { Attempt, defaultPatienceMs, lingerMs } from './attempt.js';
+import { Call, type Kind } from './call.js';
+import { AccessError, ClosedError, ConcordError, hasReason, isTemporary, NoResponseError, toError, unavailable } from './errors.js';
+import { Failover } from './failover.js';
 import { Failures, type Log } from './failures.js';
-import { Connections, type Attempt, type PlainRequest } from './http.js';
+import { Connections, type PlainRequest } from './http.js';
 import { jwtSource } from './jwt.js';
 import { Members, type Endpoint } from './members.js';
 import { readToken, reloaded, type Settings } from './settings.js';
-import { leaseNow, maxDelayMs, Scope, Semaphore, sleep, unlessAborted, type Abortable } from './signals.js';
+import { leaseNow, maxDelayMs, Scope, Semaphore, unlessAborted, type Abortable } from './signals.js';
 import { delayMs, withQuery, type Request, type Schemas } from './wire.js';
 
-/**
- * The time without data after which a member counts as paused. It grows if all members are that
- * slow.
- */
-export const defaultPatienceMs = 2000;
 const maxCalls = 32;
 /**
- * Each open attempt of a renewal needs a connection. Two suffice for a slow cluster with one paused
- * member.
+ * A repeated wait for a lock or job asks for a prompt response, which other streams await. Without
+ * any wait, it would lose its place.
  */
-const maxSlowAttempts = 2;
+const shortWaitMs = 50;
 
 interface Limits extends Abortable {
   timeoutMs?: number;
   patienceMs?: number;
+  kind?: Kind;
+}
+
+interface RetryOptions<T> extends Limits {
+  signal: AbortSignal;
+  request?: Request;
+  /** An open attempt with its remaining work, which competes with the new ones. */
+  stalled?: { attempt: Attempt; work: Promise<T> } | undefined;
 }
 
 export class Transport implements Log {
   readonly connections: Connections;
+  readonly failover: Failover;
   readonly resources = new Set<{ close(): Promise<void> }>();
   /** Aborts at the start of `close`. Requests that release resources are still possible then. */
   readonly closing = new Scope();
@@ -48,7 +55,7 @@ export class Transport implements Log {
   #needsLogin: boolean;
   #lastSuccess = 0;
   #denier: Endpoint | undefined;
-  readonly #logins = new Map<Endpoint, Promise<void>>();
+  readonly #logins = new Map<Endpoint, { attempt: Attempt; result: Promise<void> }>();
   readonly #tokenFailures = new Failures(this, 'the client keeps its old token', 'the client can read its token again');
 
   constructor(
@@ -59,7 +66,8 @@ export class Transport implements Log {
     this.#token = readToken(settings);
     this.#readJWT = settings.jwtSource ? jwtSource(settings.jwtSource) : undefined;
     this.#logsIn = this.#needsLogin = Boolean(settings.user || settings.jwtSource);
-    this.connections = new Connections(this.#members);
+    this.failover = new Failover(this.#members);
+    this.connections = new Connections(this.#members, this.failover.budget);
   }
 
   async close(): Promise<void> {
@@ -67,7 +75,9 @@ export class Transport implements Log {
     await Promise.all([...this.resources].map((resource) => resource.close()));
     this.#closed.abort(this.closing.signal.reason);
     clearTimeout(this.#renewal);
-    for (const endpoint of this.#members.known) endpoint.closeIdle();
+    for (const { attempt } of this.#logins.values()) attempt.giveUp();
+    this.failover.close();
+    this.connections.close();
   }
 
   /** Reports an error after which background work continues. */
@@ -103,8 +113,9 @@ export class Transport implements Log {
     if (sequence) request = withQuery(request, { 'request-id': `${sequence.client}:${++sequence.last}` });
     const scope = new Scope(limits.signal, this.#closed.signal);
     const timeoutMs = (limits.timeoutMs ?? this.timeoutMs) + delayMs(request);
+    const options = { kind: request.waitMs ? 'stream' : 'plain', ...limits, timeoutMs, signal: scope.signal, request } as const;
     try {
-      return await this.retry({ ...limits, timeoutMs, signal: scope.signal, request }, (attempt) => this.#sendOnce<T>(request, attempt));
+      return await this.retry(options, (attempt) => this.#sendOnce<T>(request, attempt));
     } finally {
       scope.detach();
       if (sequence) this.#sequences.push(sequence);
@@ -112,94 +123,82 @@ export class Transport implements Log {
   }
 
   /**
-   * Like `send` without a timeout, but slow attempts stay open, and the first response counts. If
-   * the whole cluster is slow, no later attempt would end earlier. Returns `leaseNow` before the
-   * successful attempt.
+   * Like `send` without a timeout, but the request takes precedence over other work. Returns
+   * `leaseNow` before the successful attempt.
    */
   async sendRenewal(request: Request, signal: AbortSignal, patienceMs: number): Promise<number> {
-    const scope = new Scope(signal, this.#closed.signal);
-    const open = new Set<Promise<number>>();
-    const send = async (attempt: Attempt) => (await this.#sendOnce(request, attempt)).sentAt;
-    let settle: (result: Promise<number>) => void;
-    const firstResponse = new Promise<number>((resolve) => (settle = resolve));
-    firstResponse.catch(() => undefined); // a rejection can come between two attempts
-    try {
-      return await this.retry({ signal: scope.signal, timeoutMs: Infinity, patienceMs, request }, (attempt) => {
-        const mayStayOpen = open.size < maxSlowAttempts;
-        const newest = send(mayStayOpen ? { ...attempt, patienceMs: maxDelayMs - delayMs(request) } : attempt);
-        open.add(newest);
-        void newest.then(() => true, (error) => error instanceof LostError).then((isDecisive) => {
-          open.delete(newest);
-          if (isDecisive) settle(newest);
-        });
-        return unlessSlow(Promise.race([firstResponse, newest]), attempt.patienceMs);
-      });
-    } finally {
-      scope.abort();
-    }
+    const renewal = this.send(request, { signal, timeoutMs: Infinity, patienceMs, kind: 'renewal' });
+    return (await this.failover.resumption.track(renewal)).sentAt;
   }
 
   async #sendOnce<T>(request: Request, attempt: Attempt): Promise<{ body: T; sentAt: number }> {
+    if (request.waitMs && attempt.isFirst) attempt.mayLinger = false; // it could receive a job that nobody runs
+    else if (request.waitMs) request = { ...request, waitMs: Math.min(request.waitMs, shortWaitMs) };
     const sentAt = leaseNow();
     const response = await this.connections.open(request, attempt);
-    return { body: await response.json<T>(attempt.patienceMs), sentAt };
+    return { body: await response.json<T>(), sentAt };
   }
 
   /**
-   * Calls `run` for one member after another, until it succeeds, fails permanently or times out.
+   * Calls `run` for one member after another, until an attempt succeeds or fails permanently, or the
+   * call times out.
    */
-  async retry<T>(limits: Limits & { signal: AbortSignal; request?: Request }, run: (attempt: Attempt) => Promise<T>): Promise<T> {
-    const { signal, timeoutMs = this.timeoutMs, patienceMs = defaultPatienceMs, request } = limits;
+  async retry<T>(options: RetryOptions<T>, run: (attempt: Attempt) => Promise<T>): Promise<T> {
+    const { signal, timeoutMs = this.timeoutMs, patienceMs = defaultPatienceMs, kind = 'plain', request, stalled } = options;
     const writes = request !== undefined && request.method !== 'GET';
-    const started = performance.now();
-    const elapsed = () => performance.now() - started;
-    const failures = new Map<Endpoint, ConcordError>();
-    let [outcomeUnknown, rejections, tries, lastToken] = [false, 0, 0, this.#token];
-    const tried = new Set<Endpoint>(); // the failures of other calls must not keep this call from a member
-    for (; ; tries++) {
-      const endpoints = await this.#members.bestFirst(started + timeoutMs, signal);
-      if (elapsed() >= timeoutMs || signal.aborted) break;
-      const endpoint = endpoints.find((other) => !tried.has(other));
-      if (!endpoint) {
-        tried.clear();
-        await sleep(Math.min(20 * tries, patienceMs / 2, timeoutMs - elapsed()) * (0.5 + Math.random() / 2), signal);
-        continue;
-      }
-      if (outcomeUnknown && request?.once && lastToken !== this.#token && !this.#logsIn) {
+    let [hasUnknownError, rejections, lastToken] = [false, 0, this.#token];
+    const isUnknown = (): boolean => writes && (hasUnknownError || call.silent.some((attempt) => attempt.isSent));
+    const call = new Call(this.failover, { kind, signal, timeoutMs, patienceMs }, (attempt) => {
+      const hasOtherToken = lastToken !== this.#token && !this.#logsIn;
+      if (hasOtherToken && request?.once && isUnknown()) {
         // Members store the result of a request ID for one token or user, so another token would
         // repeat the write.
-        throw unavailable('the token was replaced during the call; the write may or may not have happened', { outcomeUnknown });
+        throw unavailable('the token was replaced during the call; the write may or may not have happened', { outcomeUnknown: true });
       }
-      const leastMs = Math.min(patienceMs, timeoutMs / Math.min(3, endpoints.length));
-      const attempt = { endpoint, signal, token: '', patienceMs: Math.min(timeoutMs - elapsed(), Math.max(leastMs, elapsed() / 2)) };
-      try {
-        if (this.#needsLogin) {
-          await this.#awaitLogin(attempt, timeoutMs - elapsed());
-          attempt.patienceMs = Math.min(attempt.patienceMs, timeoutMs - elapsed());
+      attempt.token = lastToken = this.#token;
+      return this.#runLoggedIn(run, attempt);
+    });
+    try {
+      if (stalled) call.adopt(stalled.attempt, stalled.work);
+      for (let ended; (ended = await call.nextEnded()); ) {
+        const { attempt } = ended;
+        try {
+          const result = await ended.result;
+          call.recordResponse(attempt);
+          this.#lastSuccess = performance.now();
+          this.hasWorked = true;
+          return result;
+        } catch (error) {
+          if (!(error instanceof ConcordError)) throw error;
+          hasUnknownError ||= error.outcomeUnknown;
+          if (error instanceof AccessError) this.#denier = attempt.endpoint;
+          const hasNewToken = error instanceof AccessError && ++rejections <= 3 && this.#replaceToken(attempt.token, error);
+          if (hasNewToken) {
+            call.repeat(attempt);
+          } else if (isTemporary(error)) {
+            call.recordFailure(attempt, error);
+          } else {
+            call.recordResponse(attempt);
+            // Another attempt can still wait in a member that is cut off, and members do not retain
+            // errors.
+            error.outcomeUnknown ||= isUnknown();
+            throw error;
+          }
         }
-        attempt.token = lastToken = this.#token;
-        const result = await run(attempt);
-        this.#lastSuccess = performance.now();
-        this.hasWorked = true;
-        return result;
-      } catch (error) {
-        if (!(error instanceof ConcordError)) throw error;
-        outcomeUnknown ||= writes && error.outcomeUnknown;
-        if (signal.aborted) break;
-        if (error instanceof AccessError) this.#denier = endpoint;
-        if (error instanceof AccessError && ++rejections <= 3 && this.#replaceToken(attempt.token, error)) continue;
-        if (!isTemporary(error)) {
-          // An earlier attempt can still wait in a member that is cut off, and members do not
-          // retain errors.
-          error.outcomeUnknown ||= outcomeUnknown;
-          throw error;
-        }
-        if (attempt.patienceMs >= leastMs || !failures.has(endpoint)) failures.set(endpoint, error); // a short attempt hides the cause
-        this.recordFailure(endpoint);
       }
-      tried.add(endpoint);
+    } finally {
+      call.end();
     }
-    throw signal.aborted ? abortReason(signal, outcomeUnknown) : timeoutError(failures, this.#members.problems, outcomeUnknown);
+    throw signal.aborted ? abortReason(signal, isUnknown()) : timeoutError(call, this.#members.problems, isUnknown());
+  }
+
+  async #runLoggedIn<T>(run: (attempt: Attempt) => Promise<T>, attempt: Attempt): Promise<T> {
+    if (this.#needsLogin) {
+      await this.#awaitLogin(attempt);
+      attempt.recordProgress();
+      attempt.token = this.#token;
+    }
+    return run(attempt);
   }
 
   /**
@@ -210,7 +209,9 @@ export class Transport implements Log {
     if (!this.#denier) return undefined;
     const request: Request = { method: 'GET', path: '/v1/login', headers: { 'Concord-Cluster': cluster } }; // needs no credentials
     try {
-      await this.#sendOnce(request, { endpoint: this.#denier, token: '', patienceMs: defaultPatienceMs, signal: this.#closed.signal });
+      this.#closed.signal.throwIfAborted();
+      const attempt = new Attempt(this.#denier);
+      await within(defaultPatienceMs, attempt, this.#sendOnce(request, attempt));
       return true;
     } catch (error) {
       return hasReason(error, 'OTHER_CLUSTER') ? false : undefined;
@@ -221,12 +222,6 @@ export class Transport implements Log {
   describe(request: Request): PlainRequest[] {
     const [best] = this.#members.ranked;
     return best ? [this.connections.describe(request, best, this.#token)] : [];
-  }
-
-  recordFailure(endpoint: Endpoint): void {
-    endpoint.failures++;
-    endpoint.closeIdle(); // each of these connections could cost another timeout
-    this.#members.refresh();
   }
 
   get settings(): Settings {
@@ -241,17 +236,26 @@ export class Transport implements Log {
    * Calls share the login at a member. It outlives a call whose timeout ends, so that a later call
    * can use it.
    */
-  async #awaitLogin(attempt: Attempt, timeoutMs: number): Promise<void> {
-    const { endpoint, signal } = attempt;
-    const login = this.#logins.get(endpoint) ?? this.#logIn(attempt).finally(() => this.#logins.delete(endpoint));
-    this.#logins.set(endpoint, login);
-    const wait = new Scope(signal);
-    void sleep(timeoutMs, wait.signal).then(() => wait.abort(unavailable('the login has not finished')));
-    await unlessAborted(login, wait.signal).finally(() => wait.abort());
+  async #awaitLogin(attempt: Attempt): Promise<void> {
+    const login = this.#logins.get(attempt.endpoint) ?? this.#startLogin(attempt);
+    try {
+      await unlessAborted(login.result, attempt.signal);
+    } catch (error) {
+      attempt.status = login.attempt.status;
+      attempt.retryAt = login.attempt.retryAt;
+      throw error;
+    }
   }
 
-  async #logIn({ endpoint, patienceMs }: Attempt): Promise<void> {
-    const attempt = { endpoint, patienceMs: Math.max(patienceMs, defaultPatienceMs), token: '', signal: this.#closed.signal };
+  #startLogin({ endpoint, isPaid, isRenewal, needsNewConnection }: Attempt): { attempt: Attempt; result: Promise<void> } {
+    const attempt = Object.assign(new Attempt(endpoint), { isPaid, isRenewal, needsNewConnection });
+    const limitMs = Math.max(lingerMs, this.timeoutMs / 2);
+    const result = within(limitMs, attempt, this.#logIn(attempt)).finally(() => this.#logins.delete(endpoint));
+    this.#logins.set(endpoint, { attempt, result });
+    return { attempt, result };
+  }
+
+  async #logIn(attempt: Attempt): Promise<void> {
     try {
       await (this.#readJWT ? this.#sendJWT(attempt) : this.#sendPassword(attempt));
     } catch (error) {
@@ -265,7 +269,7 @@ export class Transport implements Log {
     const { user, password } = this.settings;
     const request: Request = { method: 'POST', path: '/v1/login', body: { user, password }, headers: { 'Concord-Cookie': 'true' } };
     const response = await this.connections.open(request, attempt);
-    await response.json(attempt.patienceMs);
+    await response.json();
     this.#token = /^concord[^=]*=([^;]*)/m.exec(response.cookies.join('\n'))?.[1] ?? '';
   }
 
@@ -274,10 +278,10 @@ export class Transport implements Log {
    * continue.
    */
   async #sendJWT(attempt: Attempt): Promise<void> {
-    const jwt = await this.#readJWT?.(Math.max(attempt.patienceMs, defaultPatienceMs));
+    const jwt = await this.#readJWT?.(lingerMs);
     const body = { jwt, token: attempt.token, awaits_jwt: Boolean(this.#renewal && this.settings.jwtSource?.startsWith('file:')) };
     const response = await this.connections.open({ method: 'POST', path: '/v1/login/jwt', body }, attempt);
-    const { token, ttl_ms: ttlMs } = await response.json<Schemas['ExternalLogin']>(attempt.patienceMs);
+    const { token, ttl_ms: ttlMs } = await response.json<Schemas['ExternalLogin']>();
     this.#token = token;
     this.#renewAfter(ttlMs / 3, ttlMs);
   }
@@ -310,11 +314,10 @@ export class Transport implements Log {
   }
 }
 
-/** Rejects after a time, but lets the work behind `result` continue. */
-async function unlessSlow<T>(result: Promise<T>, patienceMs: number): Promise<T> {
-  const wait = new Scope();
-  const timer = setTimeout(() => wait.abort(unavailable('no response', { outcomeUnknown: true })), patienceMs);
-  return unlessAborted(result, wait.signal).finally(() => clearTimeout(timer));
+/** Gives up an attempt that belongs to no call if its work takes too long. */
+async function within<T>(ms: number, attempt: Attempt, work: Promise<T>): Promise<T> {
+  const timer = setTimeout(() => attempt.giveUp(), Math.min(ms, maxDelayMs));
+  return work.finally(() => clearTimeout(timer));
 }
 
 /**
@@ -327,12 +330,15 @@ function abortReason(signal: AbortSignal, outcomeUnknown: boolean): unknown {
   return new (reason.constructor as typeof ConcordError)(reason.message, { ...reason, outcomeUnknown });
 }
 
-function timeoutError(failures: Map<Endpoint, ConcordError>, problems: string[], outcomeUnknown: boolean): ConcordError {
+function timeoutError<T>(call: Call<T>, problems: string[], outcomeUnknown: boolean): ConcordError {
+  const silence = new NoResponseError('no response', { code: 'unavailable' });
+  // An attempt that the timeout has cut short must not hide the cause.
+  const failures = new Map([...call.silent.map(({ endpoint }) => [endpoint, silence] as const), ...call.failures]);
   const outcome = outcomeUnknown ? '; the write may or may not have happened' : '';
   const causes = [...failures].map(([{ label, url }, error]) => `${label}: ${error.message}${tlsHint(url, error)}`);
   const reason = [...failures.values()].find((error) => error.reason !== 'OTHER')?.reason;
   const message = [`no member has completed the request in time${outcome}`, ...problems, ...causes].join('; ');
-  return unavailable(message, { outcomeUnknown, reason });
+  return unavailable(message, { outcomeUnknown, reason, ...(call.hasTimedOut && { cause: silence }) });
 }
 
 function tlsHint({ protocol }: URL, { cause }: Error): string {

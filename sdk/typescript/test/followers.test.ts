@@ -1,9 +1,9 @@
 // What followed values download after a change and after a lost connection.
 
 import assert from 'node:assert/strict';
+import { once } from 'node:events';
 import { after, test, type TestContext } from 'node:test';
-import { setTimeout as sleep } from 'node:timers/promises';
-import { ConcordError, unavailable } from '../src/errors.js';
+import { ConcordError } from '../src/errors.js';
 import { Connections } from '../src/http.js';
 import { Stream } from '../src/stream.js';
 import { open, relayed, until } from './support.js';
@@ -43,8 +43,9 @@ async function observed(t: TestContext) {
     if (!query.digest || seen.digests === 'working') return response;
     response.close();
     if (seen.digests === 'failing') throw new ConcordError('cannot compute the digest', { code: 'internal' });
-    await sleep(attempt.patienceMs);
-    throw unavailable('no response', { outcomeUnknown: true });
+    attempt.status = 0;
+    await once(attempt.signal, 'abort');
+    throw attempt.signal.reason;
   });
   const reconnect = async (meanwhile?: () => Promise<unknown>) => {
     const { streams } = seen;

@@ -32,8 +32,9 @@ export async function until(condition: () => unknown): Promise<void> {
  * requests, or lose responses.
  */
 export async function relayed(t: TestContext, others: string[], options: ClientOptions = {}) {
-  const relay = { silent: false, losesResponses: false, delayMs: 0 };
+  const relay = { silent: false, losesResponses: false, delayMs: 0, connections: 0 };
   const server = createServer((socket) => {
+    relay.connections++;
     const member = connect(Number(address.split(':')[1]), '127.0.0.1');
     for (const [from, to] of [[socket, member], [member, socket]] as const) {
       from.on('error', () => to.destroy()).on('close', () => to.destroy());

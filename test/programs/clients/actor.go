@@ -5,6 +5,8 @@ package main
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -49,10 +51,11 @@ func runActor(ctx context.Context, action, name, seconds string) error {
 	endpoints := strings.Split(os.Getenv("CONCORD_ENDPOINTS"), ",")
 	endpoint, endpointErr := netip.ParseAddrPort(endpoints[0])
 	data, dataErr := os.ReadFile("data")
-	if err := errors.Join(ttlErr, endpointErr, dataErr); err != nil {
+	secure, tlsErr := loadTLS()
+	if err := errors.Join(ttlErr, endpointErr, dataErr, tlsErr); err != nil {
 		return err
 	}
-	c, err := client.New(client.Config{Endpoints: endpoints, Timeout: ttl, Token: loadToken(), LoadToken: loadToken})
+	c, err := client.New(client.Config{Endpoints: endpoints, TLS: secure, Timeout: ttl, Token: loadToken(), LoadToken: loadToken})
 	if err != nil {
 		return err
 	}
@@ -69,6 +72,18 @@ func runActor(ctx context.Context, action, name, seconds string) error {
 	}
 	<-ctx.Done()
 	return nil
+}
+
+// loadTLS returns nil if the row uses no TLS.
+func loadTLS() (*tls.Config, error) {
+	file := os.Getenv("CONCORD_CLIENT_TLS_CA")
+	if file == "" {
+		return nil, nil
+	}
+	authority, err := os.ReadFile(file)
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(authority)
+	return &tls.Config{RootCAs: roots}, err
 }
 
 func loadToken() string {

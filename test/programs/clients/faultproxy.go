@@ -5,6 +5,7 @@ package main
 import (
 	"bytes"
 	"context"
+	"crypto/tls"
 	"io"
 	"log"
 	"net/http"
@@ -44,6 +45,7 @@ type faultProxy struct {
 	target int // the number of the call that has the fault, from 1
 	// writeOnly rejects the reads of the HTTP API.
 	writeOnly bool
+	withTLS   bool
 	// beforeResponse is called after the member has executed a call. It can block, or be nil.
 	beforeResponse func()
 
@@ -52,6 +54,7 @@ type faultProxy struct {
 	http1, http2 http.Transport
 	// down breaks all new calls. If refusing is set, they receive the status 403.
 	down, refusing atomic.Bool
+	requests       atomic.Int64 // of all kinds
 
 	mu    sync.Mutex
 	calls []string // without watches
@@ -68,6 +71,13 @@ func (p *faultProxy) start(member string) {
 		ErrorLog:     log.New(io.Discard, "", 0),
 		ErrorHandler: func(http.ResponseWriter, *http.Request, error) { panic(http.ErrAbortHandler) },
 	})
+	if p.withTLS {
+		p.server.EnableHTTP2 = true
+		p.server.TLS = &tls.Config{NextProtos: []string{"h2", "http/1.1"}}
+		p.server.Config.ErrorLog = log.New(io.Discard, "", 0)
+		p.server.StartTLS()
+		return
+	}
 	p.server.Config.Protocols = new(*p.http2.Protocols)
 	p.server.Config.Protocols.SetHTTP1(true)
 	p.server.Start()
@@ -81,6 +91,7 @@ func (p *faultProxy) close() {
 
 // RoundTrip forwards a request. An error breaks the connection or the stream of the actor.
 func (p *faultProxy) RoundTrip(r *http.Request) (*http.Response, error) {
+	p.requests.Add(1)
 	switch {
 	case p.down.Load():
 		return nil, io.ErrUnexpectedEOF

@@ -73,7 +73,7 @@ func (t *trial) filler(member int) string { return filepath.Join(t.disk(member),
 // error.
 func (t *trial) startCluster(ctx context.Context) (err error) {
 	t.Cluster, err = cluster.New(cluster.Config{
-		Program: t.run.Program, Dir: t.path(""), Size: t.members, Flags: memberFlags,
+		Program: t.run.Program, Dir: t.path(""), Size: t.members, Flags: memberFlags, Proxy: t.withPeerProxy,
 		Customize: func(i int, m *cluster.Member) { m.DataDir = filepath.Join(t.disk(i), "data") },
 	})
 	if err != nil {

@@ -21,7 +21,8 @@
 // second instance, and prints "stopped -". It ends after any error except the loss of its lock.
 //
 // With -table, the command instead runs the table of failures in table.go: each client alone,
-// behind a proxy that loses, delays or rejects its calls, or on a cluster with a lasting failure.
+// behind a proxy that loses, delays or rejects its calls, behind slow links, or on a cluster with
+// a lasting failure or a series of failures.
 package main
 
 import (

@@ -5,6 +5,7 @@ package main
 import (
 	"fmt"
 	"slices"
+	"time"
 )
 
 // row is a scenario that each client must pass.
@@ -15,7 +16,10 @@ type row struct {
 	without []string // the clients to which the row does not apply
 	fault   fault    // if set, the row runs once for each call, which then has this fault
 	members int      // if set, the size of the row's own cluster; see [lasting]
-	steps   []step
+	// withPeerProxy connects the row's own members through a proxy, which can cut one off.
+	withPeerProxy bool
+	ttl           time.Duration // of the actor; 0 means [ttl]
+	steps         []step
 }
 
 // large is more than the 64 KiB of a result that the store retains for a repeated request.
@@ -31,7 +35,7 @@ func table() []row {
 			rows = append(rows, r)
 		}
 	}
-	return slices.Concat(rows, outcomeRows(), ownerRows(), registrationRows(),
+	return slices.Concat(slowRows(), seriesRows(), rows, outcomeRows(), ownerRows(), registrationRows(),
 		cacheRows(), deniedCacheRows(lostPermission), deniedCacheRows(revokedToken),
 		oneFullDiskRows(), noSpaceRows(fullDisks), noSpaceRows(alarm), accessRows(lostPermission), accessRows(revokedToken))
 }

@@ -74,7 +74,7 @@ func runTable(ctx context.Context, o options) error {
 			}
 			group.Go(func() error {
 				defer processes.Release(needed)
-				return run.report(title, run.row(ctx, r, command))
+				return run.report(title, run.row(ctx, r, client, command))
 			})
 		}
 	}
@@ -94,9 +94,10 @@ func (run *tableRun) report(title string, err error) error {
 }
 
 // row runs one row with one client. It moves the fault from call to call, until no call has it.
-func (run *tableRun) row(ctx context.Context, r row, command []string) error {
+func (run *tableRun) row(ctx context.Context, r row, client string, command []string) error {
 	for call := 1; call <= maxCalls; call++ {
-		t := &trial{run: run, Cluster: run.Cluster, row: r, command: command, name: fmt.Sprint("trial", run.trials.Add(1)), ttl: ttl}
+		t := &trial{run: run, Cluster: run.Cluster, row: r, client: client, command: command, name: fmt.Sprint("trial", run.trials.Add(1))}
+		t.ttl = cmp.Or(r.ttl, ttl)
 		if r.fault != "" {
 			t.proxy.fault = r.fault
 			t.proxy.target = call
@@ -104,7 +105,7 @@ func (run *tableRun) row(ctx context.Context, r row, command []string) error {
 		}
 		err := t.execute(ctx)
 		calls := t.proxy.recorded()
-		if err != nil && r.members > 0 { // no proxy has recorded the calls
+		if err != nil && (r.members > 0 || len(t.links) > 0) { // the calls are unknown, or explain nothing
 			return fmt.Errorf("%s: %w", t.name, err)
 		}
 		if err != nil {

@@ -34,8 +34,9 @@ type trial struct {
 	run      *tableRun
 	command  []string
 	name     string
-	ttl      time.Duration
+	client   string // the name of the actor's language
 	proxy    faultProxy
+	links    []*slowLink // if set, they are between the actor and the proxy
 	abort    context.CancelCauseFunc
 	actor    *cluster.Process // nil before start
 	election *coord.Election  // nil before the first leader
@@ -87,6 +88,12 @@ func start(_ context.Context, t *trial) (err error) {
 		}
 		endpoints = []string{t.proxy.server.Listener.Addr().String()}
 	}
+	if len(t.links) > 0 {
+		endpoints = nil
+		for _, link := range t.links {
+			endpoints = append(endpoints, link.listener.Addr().String())
+		}
+	}
 	cmd := exec.Command(t.command[0], t.command[1], t.action, t.name+t.nameSuffix, fmt.Sprint(t.ttl.Seconds()))
 	cmd.Dir = t.path("")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
@@ -94,6 +101,9 @@ func start(_ context.Context, t *trial) (err error) {
 		"CONCORD_PROFILE_DIR="+t.path("profiles"), "PYTHONPATH="+filepath.Join(t.run.root, "sdk/python/src"))
 	if exists(t.path("token")) {
 		cmd.Env = append(cmd.Env, "CONCORD_TOKEN_FILE="+t.path("token"))
+	}
+	if exists(t.path("ca.pem")) {
+		cmd.Env = append(cmd.Env, "CONCORD_CLIENT_TLS_CA="+t.path("ca.pem"))
 	}
 	t.actor, err = cluster.Start(cmd, t.path("log"))
 	return err

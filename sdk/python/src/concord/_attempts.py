@@ -1,37 +1,55 @@
-"""Keeps a slow attempt of a renewal open. If the whole cluster is slow, no later attempt would end earlier."""
+"""One request of a call at one member."""
 
-import asyncio
-from collections.abc import Coroutine
-from typing import Any, Generic, TypeVar
+import math
+from dataclasses import dataclass, field
 
-from ._errors import LostError, unavailable
+from ._connection import Connection
+from ._settings import Endpoint
+from ._time import now
 
-T = TypeVar("T")
+PATIENCE = 2.0
+"""The seconds without data after which a call tries another member too."""
+LINGER = 10.0
+"""The seconds in which a handshake, or a request whose call has ended, can finish."""
 
 
-class OpenAttempts(Generic[T]):
-    def __init__(self) -> None:
-        self._tasks: set[asyncio.Task[T]] = set()
+@dataclass(eq=False)
+class Attempt:
+    endpoint: Endpoint
+    patience: float = PATIENCE
+    is_renewal: bool = False
+    is_first: bool = True
+    is_paid: bool = False
+    """A token of the budget has paid for the attempt, and for its connection."""
+    needs_new_connection: bool = False
+    may_linger: bool = True
+    """The request can finish after the end of its call, which saves its connection."""
+    token: str = ""
+    delay: float = 0
+    """See ``Request.delay``."""
+    started_at: float = field(default_factory=now)
+    progressed_at: float = field(default_factory=now)
+    """The start, or the end of the login or the handshake."""
+    connection: Connection | None = None
+    """Is None while another attempt can use the connection."""
+    is_sent: bool = False
+    is_settled: bool = False
+    """The call has received the result, or has ended."""
+    status: int = 0
+    """The HTTP status, or 0 before the response."""
+    retry_at: float = -math.inf
+    """The end of the time in the header Retry-After."""
 
-    def __len__(self) -> int:
-        return len(self._tasks)
+    @property
+    def heard_at(self) -> float:
+        """The time since which the member is silent."""
+        return max(self.progressed_at, self.connection.received_at) if self.connection else self.progressed_at
 
-    async def add(self, attempt: Coroutine[Any, Any, T], patience: float) -> T:
-        """Start an attempt, and return the first result of any attempt. An older one can raise only LostError."""
-        newest = asyncio.create_task(attempt)
-        self._tasks.add(newest)
-        try:
-            async with asyncio.timeout(patience):
-                while True:
-                    done, _ = await asyncio.wait(self._tasks, return_when=asyncio.FIRST_COMPLETED)
-                    task = done.pop()
-                    self._tasks.remove(task)
-                    if task is newest or isinstance(task.exception(), LostError | None):
-                        return task.result()
-        except TimeoutError:
-            raise unavailable("no response", outcome_unknown=True) from None
+    @property
+    def silence(self) -> float:
+        """The seconds without data, beyond those that the request itself needs."""
+        return now() - self.heard_at - self.delay
 
-    async def close(self) -> None:
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+    @property
+    def is_overdue(self) -> bool:
+        return self.silence >= self.patience

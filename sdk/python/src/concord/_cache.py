@@ -1,6 +1,5 @@
 """Decides when a configuration starts from its cache, and when the cache is saved or erased. A failure of the file is only logged."""
 
-import asyncio
 import hashlib
 import math
 import os
@@ -18,6 +17,7 @@ from ._failures import Failures, log
 from ._settings import Settings
 from ._stream import Stream
 from ._threads import in_thread
+from ._time import time_limit
 from ._transport import Transport
 from ._wire import to_bytes
 
@@ -211,7 +211,7 @@ class Cache:
 
         if self._busy_pid != os.getpid():
             with suppress(TimeoutError):
-                async with asyncio.timeout(_DISK_SECONDS):
+                async with time_limit(_DISK_SECONDS):
                     return await in_thread(run)
         raise TimeoutError("the disk does not respond")
 

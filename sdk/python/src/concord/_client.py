@@ -26,7 +26,8 @@ from ._services import AsyncRegistration, Instance, InstanceCopy, decode_instanc
 from ._settings import Options, Settings, StrPath, resolve
 from ._stream import Stream
 from ._threads import in_thread
-from ._transport import Transport, now
+from ._time import now
+from ._transport import Transport
 from ._watch import AsyncWatch
 from ._wire import Request, Value, duration, route, seconds, to_bytes, without_none
 

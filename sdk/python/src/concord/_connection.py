@@ -12,14 +12,15 @@ from typing import Self, cast
 
 import h11
 
-from ._errors import unavailable
+from ._errors import NoResponseError, unavailable
 from ._settings import Endpoint
+from ._time import now, time_limit
 
 _MAX_UNREAD_BYTES = 256 << 10
 
 
 class Connection(asyncio.Protocol):
-    """The methods raise UnavailableError if the connection fails, or receives no data for ``patience`` seconds."""
+    """The methods raise UnavailableError if the connection fails, and NoResponseError after ``patience`` seconds without data."""
 
     _socket: asyncio.Transport
 
@@ -29,35 +30,37 @@ class Connection(asyncio.Protocol):
         self._readable = asyncio.Event()
         self._unread = 0
         self.closed = False
+        self.received_at = now()
 
     @classmethod
     async def open(cls, endpoint: Endpoint, tls: ssl.SSLContext | None, server_name: str, patience: float) -> Self:
         connection = cls(endpoint)
         name = (server_name or endpoint.host) if tls else None
         with connection._failures(sent=False):
-            async with asyncio.timeout(patience):
+            async with time_limit(patience):
                 await asyncio.get_running_loop().create_connection(
                     lambda: connection, endpoint.address or endpoint.host, endpoint.port, ssl=tls, server_hostname=name
                 )
+        connection.received_at = now()
         return connection
 
-    async def request(self, method: str, target: str, headers: Mapping[str, str], body: bytes, patience: float) -> h11.Response:
+    async def request(self, method: str, target: str, headers: Mapping[str, str], body: bytes) -> h11.Response:
         """Send a request, and return the status and the headers of its response."""
         fields = [("Host", self.endpoint.authority), ("Content-Length", str(len(body))), *headers.items()]
         events = (h11.Request(method=method, target=target, headers=fields), h11.Data(body), h11.EndOfMessage())
         self._socket.write(b"".join(self._http.send(event) or b"" for event in events))
-        while not isinstance(event := await self._next_event(patience), h11.Response):
+        while not isinstance(event := await self._next_event(None), h11.Response):
             pass  # an informational response
         return event
 
-    async def read(self, patience: float) -> bytes:
+    async def read(self, patience: float | None = None) -> bytes:
         """Return the next part of the response body, or no bytes at its end."""
         event = await self._next_event(patience)
         return bytes(event.data) if isinstance(event, h11.Data) else b""
 
-    async def read_all(self, patience: float) -> bytes:
+    async def read_all(self) -> bytes:
         parts = []
-        while part := await self.read(patience):
+        while part := await self.read():
             parts.append(part)
         return b"".join(parts)
 
@@ -74,14 +77,14 @@ class Connection(asyncio.Protocol):
             self.closed = True
             self._socket.abort()  # an orderly TLS shutdown would wait for a paused member
 
-    async def _next_event(self, patience: float) -> object:
+    async def _next_event(self, patience: float | None) -> object:
         with self._failures(sent=True):
             while (event := self._http.next_event()) is h11.NEED_DATA:
                 self._unread = 0
                 self._readable.clear()
                 if not self.closed:
                     self._socket.resume_reading()
-                async with asyncio.timeout(patience):
+                async with time_limit(patience):
                     await self._readable.wait()
             return event
 
@@ -90,7 +93,7 @@ class Connection(asyncio.Protocol):
         try:
             yield
         except TimeoutError:
-            raise unavailable("no response", outcome_unknown=sent) from None
+            raise NoResponseError(outcome_unknown=sent) from None
         except h11.RemoteProtocolError as error:
             raise unavailable("the connection ended without a complete HTTP response", outcome_unknown=sent) from error
         except OSError as error:
@@ -100,6 +103,7 @@ class Connection(asyncio.Protocol):
         self._socket = cast(asyncio.Transport, transport)
 
     def data_received(self, data: bytes) -> None:
+        self.received_at = now()
         self._http.receive_data(data)
         self._readable.set()
         self._unread += len(data)

@@ -59,6 +59,13 @@ class ClosedError(ConcordError):
     """The client or the object is closed, or belongs to the parent of a forked process."""
 
 
+class NoResponseError(UnavailableError):
+    """The timeout of one attempt. The program receives it only as the cause of an UnavailableError."""
+
+    def __init__(self, message: str = "no response", *, outcome_unknown: bool = False) -> None:
+        super().__init__(message, code="unavailable", outcome_unknown=outcome_unknown)
+
+
 _CLASSES: dict[str, type[ConcordError]] = {
     "CONDITION_FAILED": ConditionFailedError,
     "QUOTA_EXCEEDED": QuotaError,
@@ -95,6 +102,11 @@ def is_temporary(error: ConcordError) -> bool:
     if error.reason in ("REQUEST_TOO_OLD", "NO_SPACE", "QUOTA_EXCEEDED"):
         return False
     return error.code in ("unavailable", "canceled", "resource_exhausted", "data_loss") or error.reason == "AUTH_OLD_REVISION"
+
+
+def is_timeout(error: Exception) -> bool:
+    """Report whether a call has failed while a member was silent, and not only with definite errors."""
+    return isinstance(error.__cause__, NoResponseError)
 
 
 def is_orderly_stop(error: BaseException | None) -> bool:

@@ -1,9 +1,7 @@
 """What a loop logs, and how long it pauses, while its attempts fail."""
 
-import asyncio
 import logging
 import random
-from contextlib import suppress
 from time import monotonic
 
 from ._errors import UnavailableError
@@ -47,10 +45,3 @@ class Failures:
 
     def _summary(self) -> str:
         return f"failed attempts: {self._attempts} in {monotonic() - self._began:.0f} s"
-
-
-async def sleep(seconds: float, unless: asyncio.Event) -> None:
-    """Return after a time, or as soon as the event is set."""
-    with suppress(TimeoutError):
-        async with asyncio.timeout(seconds):
-            await unless.wait()

@@ -13,10 +13,12 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Self
 
+from ._attempts import PATIENCE
 from ._errors import ConcordError, LockHeldError, LostError, UnavailableError
 from ._failures import Failures, log
 from ._resource import Resource
-from ._transport import PATIENCE, Transport, now
+from ._time import now, time_limit
+from ._transport import Transport
 from ._wire import Request, duration, seconds
 
 _TRUSTED_SHARE = 0.8
@@ -112,7 +114,7 @@ class Keeper(Resource):
             while True:
                 jitter = random.uniform(0.95, 1)  # clients that have started together drift apart
                 await asyncio.sleep(self._renewed_at + jitter * self._ttl / 4 - now())
-                async with asyncio.timeout(self._lease_remaining):
+                async with time_limit(self._lease_remaining):
                     sent = await self.transport.send_renewal(self.renewal, timeout=self._lease_remaining, patience=self._patience)
                 if not self._lease_remaining:  # a late response must not revive the lease
                     return

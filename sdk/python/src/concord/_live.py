@@ -5,13 +5,15 @@ import copy
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any, Generic, Self, TypeVar
 
+from ._attempts import PATIENCE
 from ._cache import Cache
 from ._errors import AccessError, ClosedError, unavailable
 from ._failures import Failures, log
 from ._report import Report, Reporter
 from ._resource import Resource
 from ._stream import Digest, Stream
-from ._transport import PATIENCE, Transport, now
+from ._time import now
+from ._transport import Transport
 from ._wire import Request
 
 T = TypeVar("T")

@@ -8,6 +8,7 @@ from typing import Any, Self
 
 from ._keeper import Keeper, with_lease
 from ._resource import Resource
+from ._time import time_limit
 from ._wire import Request
 
 
@@ -34,7 +35,7 @@ class AsyncOwned(Resource):
     async def wait_lost(self, timeout: float | None = None) -> bool:
         """Wait until ``held`` is false. Return False if ``timeout`` seconds pass first."""
         with suppress(TimeoutError):
-            async with asyncio.timeout(timeout):
+            async with time_limit(timeout):
                 await self._keeper.ended.wait()
         return not self.held
 

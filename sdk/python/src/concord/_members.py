@@ -21,6 +21,8 @@ class Members:
     def __init__(self, settings: Settings) -> None:
         self.settings = settings
         self.failures: Counter[Endpoint] = Counter()  # since the last success
+        self.chosen: Endpoint | None = None
+        """The member that has responded while its predecessor was silent. It is the best one until it fails."""
         self._configured: list[Endpoint] = []
         self._configure()
         self._resolved: dict[Endpoint, list[Endpoint]] = {}
@@ -38,7 +40,16 @@ class Members:
             if left <= 0:
                 break
             await asyncio.wait(self._lookups.values(), timeout=left, return_when=asyncio.FIRST_COMPLETED)
-        return sorted(self._known(), key=self.failures.__getitem__)
+        return self.ranked()
+
+    def ranked(self) -> list[Endpoint]:
+        return sorted(self._known(), key=lambda endpoint: (endpoint != self.chosen, self.failures[endpoint]))
+
+    def record_failure(self, endpoint: Endpoint) -> None:
+        self.failures[endpoint] += 1
+        if endpoint == self.chosen:
+            self.chosen = None
+        self.refresh()
 
     def refresh(self) -> None:
         """Read the profile again, and start lookups. They outlive the call, because a dead name server delays each by seconds."""

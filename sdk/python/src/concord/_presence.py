@@ -1,12 +1,12 @@
 """Finds out why a registered instance has disappeared, by the rules of the Go package service."""
 
-import asyncio
 from contextlib import closing, suppress
 from typing import Any, Literal, Self
 
 from ._errors import ConcordError, UnavailableError, unavailable
 from ._keeper import Keeper
 from ._stream import Stream
+from ._time import time_limit
 from ._wire import Request
 
 
@@ -54,7 +54,7 @@ class Presence:
     async def _first_foreign_change(self) -> tuple[Any, int]:
         request = Request("GET", "/v1/watch", {"key": self._key})
         with closing(Stream(self._transport, request, str(self._seen))) as stream, suppress(TimeoutError):
-            async with asyncio.timeout(self._transport.timeout):
+            async with time_limit(self._transport.timeout):
                 while True:
                     data = await stream.read()
                     for event in data["events"] if data else []:

@@ -8,10 +8,11 @@ from contextlib import contextmanager, suppress
 from typing import Any, Protocol
 
 from ._errors import ClosedError, ConcordError, LostError, UnavailableError, is_orderly_stop
-from ._failures import Failures, log, sleep
+from ._failures import Failures, log
 from ._keeper import Keeper, acquire, with_lease
 from ._keys import Fence, write_headers
 from ._locks import AsyncLock
+from ._time import sleep, time_limit
 from ._transport import Transport
 from ._wire import Request, Value, decode_field, duration, encode_field, route
 
@@ -134,7 +135,7 @@ class AsyncQueue:
         worker = f"the worker of {self.name!r}"
         failures = Failures(f"{worker} waits for the cluster", f"{worker} can receive jobs again")
         with suppress(ClosedError, TimeoutError):
-            async with asyncio.timeout(None) as limit:
+            async with time_limit(None) as limit:
                 watcher = asyncio.create_task(_expire_at(stop, limit))
                 try:
                     while not (stop and stop.is_set()):

@@ -13,14 +13,18 @@ from time import monotonic
 from typing import Any
 from weakref import WeakSet
 
+from ._attempts import PATIENCE
 from ._config import ConfigKeys
-from ._errors import ConcordError
-from ._failures import Failures, sleep
+from ._errors import ConcordError, is_timeout
+from ._failures import Failures
 from ._threads import original
-from ._transport import PATIENCE, Transport
+from ._time import sleep
+from ._transport import Transport
 from ._wire import Request
 
 _RENEWAL_SECONDS = 5
+_TIMEOUT = 10
+"""A slow member needs time for a handshake and a response. A report expires after 20 s."""
 
 _running: dict[asyncio.Task[None], int] = {}
 """The tasks that send reports, each with the ID of its process. A forked child must not withdraw the reports of its parent."""
@@ -89,12 +93,17 @@ class Reporter:
         # The renewals have a random phase, which a change does not move. One change reaches all
         # programs at once, and would otherwise synchronize their renewals.
         phase = random.uniform(0, _RENEWAL_SECONDS)
+        has_timed_out = False
         while True:
+            if has_timed_out:
+                await self._transport.failover.budget.spend()
+            has_timed_out = False
             self._changed.clear()
             try:
-                await self._transport.send(replace(self._request, body=dict(self._state)), timeout=_RENEWAL_SECONDS)
+                await self._transport.send(replace(self._request, body=dict(self._state)), timeout=_TIMEOUT)
                 failures.end()
             except Exception as error:
+                has_timed_out = is_timeout(error)
                 failures.record(error)
             await sleep(_RENEWAL_SECONDS - (monotonic() + phase) % _RENEWAL_SECONDS, unless=self._changed)
 

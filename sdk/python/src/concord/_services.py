@@ -5,11 +5,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, Self
 
-from ._errors import LostError
-from ._failures import Failures, log, sleep
+from ._errors import LostError, is_timeout
+from ._failures import Failures, log
 from ._keeper import Keeper, with_lease
 from ._presence import Presence
 from ._resource import Resource
+from ._time import sleep
 from ._transport import Transport
 from ._wire import Request, route
 
@@ -89,6 +90,8 @@ class AsyncRegistration(Resource):
                 if not self._transport.closing.is_set():
                     failures.record(error)
                 await asyncio.sleep(failures.pause())
+                if is_timeout(error):  # a slow cluster must not receive more checks
+                    await sleep(self._ttl / 4, unless=self._keeper.ended)
             else:
                 failures.end()
                 await sleep(self._ttl / 4, unless=self._keeper.ended)

@@ -4,44 +4,33 @@ import asyncio
 import copy
 import itertools
 import json
-import random
 import secrets
-import sys
-import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
-from typing import Any, Self, TypeVar
-from weakref import WeakSet, ref
+from typing import Any, NamedTuple, Self, TypeVar
+from weakref import ref
 
 import h11
 
-from ._attempts import OpenAttempts
-from ._connection import Connection
-from ._errors import AccessError, ClosedError, ConcordError, SettingsError, from_json, is_temporary, unavailable
-from ._failures import log, sleep
+from ._attempts import LINGER, PATIENCE, Attempt
+from ._budget import PROMPT_SECONDS
+from ._call import Call, Kind
+from ._errors import AccessError, ClosedError, ConcordError, NoResponseError, SettingsError, from_json, is_temporary, unavailable
+from ._failover import Failover
+from ._failures import log
 from ._jwt import JWTSource
-from ._members import Members
 from ._resource import Resource, close_after
 from ._settings import Endpoint, Settings
+from ._time import now, time_limit
 from ._wire import Request
 
 T = TypeVar("T")
 
-PATIENCE = 2.0
-"""The seconds without data after which a member counts as paused. The time grows if all members are that slow."""
 _MAX_CALLS = 32
-_MAX_SLOW_ATTEMPTS = 2
-"""Each open attempt of a renewal needs a connection. Two suffice for a slow cluster with one paused member."""
-_TLS_RELOAD_SECONDS = 5
-
-
-def now() -> float:
-    """Read a monotonic clock. On Linux, it also runs while the machine is suspended."""
-    if sys.platform == "linux":
-        return time.clock_gettime(time.CLOCK_BOOTTIME)
-    return time.monotonic()
+_SHORT_WAIT = 0.05
+"""A repeated wait for a lock or job asks for a prompt response, which other streams await. Without any wait, it would lose its place."""
 
 
 def _request_ids() -> Iterator[str]:
@@ -49,9 +38,14 @@ def _request_ids() -> Iterator[str]:
     return (f"{client}:{sequence}" for sequence in itertools.count(1))
 
 
-def _close_all(connections: WeakSet[Connection]) -> None:
-    for connection in connections:
-        connection.close()
+def _retry_after(response: h11.Response) -> float:
+    seconds = dict(response.headers).get(b"retry-after", b"")
+    return float(seconds) if seconds.isdigit() else 0
+
+
+class _FailedLogin(NamedTuple):
+    attempt: Attempt
+    error: ConcordError
 
 
 class Transport:
@@ -67,19 +61,14 @@ class Transport:
         """Is set at the start of ``close``. Requests that release resources are still possible then."""
         self.failed = False
         """An exception of the program closes the client, so its jobs count their attempts."""
-        self._closed = asyncio.Event()
-        self._members = Members(settings)
-        self._tls = settings.read_tls() if any(endpoint.tls for endpoint in settings.members()) else None
-        self._tls_read_at, self._tls_settings = now(), settings
+        self.failover = Failover(settings)
         self._token = settings.read_token()
         self._jwt = JWTSource(settings.jwt_source) if settings.jwt_source else None
         self._renewal: asyncio.TimerHandle | None = None
         self._renewing: asyncio.Task[None] | None = None
         self._logs_in = self._needs_login = bool(settings.user or self._jwt)
-        self._logins: dict[Endpoint, asyncio.Task[ConcordError | None]] = {}
+        self._logins: dict[Endpoint, asyncio.Task[_FailedLogin | None]] = {}
         self._denier: Endpoint | None = None
-        self._connections: WeakSet[Connection] = WeakSet()
-        self._idle: dict[Endpoint, list[Connection]] = {}
         # Members retain only the latest results of each client ID, so each sequence has one open
         # request at most.
         self._sequences: list[Iterator[str]] = []
@@ -87,7 +76,7 @@ class Transport:
 
     @property
     def settings(self) -> Settings:
-        return self._members.settings
+        return self.failover.members.settings
 
     @property
     def token(self) -> str:
@@ -95,7 +84,7 @@ class Transport:
 
     def bind(self) -> Self:
         """Use the current event loop. The loop would otherwise retain the connections of a client that was never closed."""
-        close_after(self, partial(_close_all, self._connections))
+        close_after(self, self.failover.pool.close)
         return self
 
     def check_open(self) -> None:
@@ -107,12 +96,10 @@ class Transport:
         try:
             await asyncio.gather(*(resource.close() for resource in self.resources))
         finally:
-            self._closed.set()
             for work in (self._renewal, self._renewing, *self._logins.values()):
                 if work:
                     work.cancel()
-            self._members.close()
-            _close_all(self._connections)
+            self.failover.close()
         await asyncio.sleep(0)  # the loop closes the sockets
 
     async def call(self, request: Request) -> Any:
@@ -131,90 +118,113 @@ class Transport:
             request = replace(request, query={**request.query, "request-id": next(ids)})
         try:
             limit = (self.timeout if timeout is None else timeout) + request.delay
-            return await self.retry(partial(self._send_once, request), timeout=limit, patience=patience, request=request)
+            kind = Kind.STREAM if request.wait else Kind.PLAIN
+            return await self.retry(partial(self._send_once, request), timeout=limit, patience=patience, request=request, kind=kind)
         finally:
             if ids:
                 self._sequences.append(ids)
 
     async def send_renewal(self, request: Request, *, timeout: float, patience: float) -> float:
-        """Like ``send``, but slow attempts stay open, and the first response counts. Return the start time of its attempt."""
-        attempts: OpenAttempts[tuple[Any, float]] = OpenAttempts()
-
-        async def attempt(endpoint: Endpoint, patience: float) -> tuple[Any, float]:
-            may_stay_open = len(attempts) < _MAX_SLOW_ATTEMPTS
-            return await attempts.add(self._send_once(request, endpoint, timeout if may_stay_open else patience), patience)
-
-        try:
-            _, sent = await self.retry(attempt, timeout=timeout, patience=patience, request=request)
-        finally:
-            await attempts.close()
+        """Like ``send``, but the request takes precedence over other work. Return the start time of the successful attempt."""
+        with self.failover.resumption.renewal():
+            send = partial(self._send_once, request)
+            _, sent = await self.retry(send, timeout=timeout, patience=patience, request=request, kind=Kind.RENEWAL)
         return sent
 
-    async def _send_once(self, request: Request, endpoint: Endpoint, patience: float) -> tuple[Any, float]:
+    async def _send_once(self, request: Request, attempt: Attempt) -> tuple[Any, float]:
+        if request.wait and attempt.is_first:
+            attempt.may_linger = False  # it could receive a job that nobody runs
+        elif request.wait:
+            request = replace(request, wait=min(request.wait, _SHORT_WAIT))
         sent = now()
-        async with self.exchange(endpoint, request, patience + request.delay) as (connection, response):
-            body = await self._read_json(connection, response, patience)
+        async with self.exchange(attempt, request):
+            body = await self._read_json(attempt)
         return body, sent
 
     async def retry(
         self,
-        attempt: Callable[[Endpoint, float], Awaitable[T]],
+        run: Callable[[Attempt], Awaitable[T]],
         *,
         timeout: float,
         patience: float = PATIENCE,
         request: Request | None = None,
+        kind: Kind = Kind.PLAIN,
+        stalled: tuple[Attempt, Coroutine[Any, Any, T]] | None = None,
     ) -> T:
-        """Call ``attempt`` for one member after another, until it succeeds, fails permanently or times out."""
-        started, unknown, rejections, tries, token = now(), False, 0, 0, self._token
-        failures: dict[Endpoint, ConcordError] = {}
-        tried: set[Endpoint] = set()  # the failures of other calls must not keep this call from a member
-        while True:
-            endpoints = await self._members.best_first(started + timeout - now())
-            if (left := started + timeout - now()) <= 0 or self._closed.is_set():
-                break
-            tries += 1
-            if not (endpoint := next((endpoint for endpoint in endpoints if endpoint not in tried), None)):
-                tried.clear()
-                await sleep(min(0.02 * tries, patience / 2, left) * random.uniform(0.5, 1), unless=self._closed)
-                continue
-            if unknown and request and request.once and token != self._token and not self._logs_in:
+        """Call ``run`` for one member after another, until an attempt succeeds or fails permanently, or the call times out.
+
+        ``stalled`` is an open attempt with its remaining work, which competes with the new ones.
+        """
+        writes = request is not None and request.method != "GET"
+        has_unknown_error, rejections, token = False, 0, self._token
+
+        def is_unknown() -> bool:
+            return writes and (has_unknown_error or any(attempt.is_sent for attempt in call.silent))
+
+        def start(attempt: Attempt) -> Coroutine[Any, Any, T]:
+            nonlocal token
+            has_other_token = token != self._token and not self._logs_in
+            if has_other_token and request and request.once and is_unknown():
                 # Members store the result of a request ID for one token or user, so another token
                 # would repeat the write.
                 raise unavailable("the token was replaced during the call; the write may or may not have happened", outcome_unknown=True)
-            token = self._token
-            limit = min(left, max(min(patience, timeout / min(3, len(endpoints))), (now() - started) / 2))
-            try:
-                if self._needs_login:
-                    await self._await_login(endpoint, limit, timeout=left)
-                token = self._token
-                result = await attempt(endpoint, min(limit, started + timeout - now()))
-            except ConcordError as error:
-                unknown |= request is not None and request.method != "GET" and error.outcome_unknown
-                if isinstance(error, AccessError):
-                    self._denier = endpoint
-                    rejections += 1
-                    if rejections <= 3 and self._replace_token(token, error):
-                        continue
-                if not is_temporary(error):
-                    # An earlier attempt can still wait in a member that is cut off, and members do
-                    # not retain errors.
-                    error.outcome_unknown |= unknown
-                    raise
-                if limit < left or endpoint not in failures:  # a shortened attempt must not hide the cause
-                    failures[endpoint] = error
-                self.record_failure(endpoint, error)
-            else:
-                self.last_success = now()
-                self.has_worked = True
-                return result
-            tried.add(endpoint)
-        if self._closed.is_set():
-            raise ClosedError("the client is closed", outcome_unknown=unknown)
+            token = attempt.token = self._token
+            return self._run_logged_in(run, attempt)
+
+        call, is_cancelled = Call(self.failover, start, kind, timeout, patience), False
+        try:
+            if stalled:
+                call.adopt(*stalled)
+            while attempt := await call.next_ended():
+                try:
+                    result = call.result(attempt)
+                except ConcordError as error:
+                    has_unknown_error |= error.outcome_unknown
+                    if isinstance(error, AccessError):
+                        self._denier = attempt.endpoint
+                        rejections += 1
+                        if rejections <= 3 and self._replace_token(attempt.token, error):
+                            call.repeat(attempt)
+                            continue
+                    if not is_temporary(error):
+                        call.record_response(attempt)
+                        # Another attempt can still wait in a member that is cut off, and members do
+                        # not retain errors.
+                        error.outcome_unknown |= is_unknown()
+                        raise
+                    call.record_failure(attempt, error)
+                else:
+                    call.record_response(attempt)
+                    self.last_success = now()
+                    self.has_worked = True
+                    return result
+        except asyncio.CancelledError:
+            is_cancelled = True
+            raise
+        finally:
+            call.end(is_cancelled=is_cancelled)
+        raise self._failure_of(call, unknown=is_unknown())
+
+    async def _run_logged_in(self, run: Callable[[Attempt], Awaitable[T]], attempt: Attempt) -> T:
+        if self._needs_login:
+            await self._await_login(attempt)
+            attempt.progressed_at = now()
+        if self._logs_in:
+            attempt.token = self._token
+        return await run(attempt)
+
+    def _failure_of(self, call: Call[T], *, unknown: bool) -> ConcordError:
+        if self.failover.closed:
+            return ClosedError("the client is closed", outcome_unknown=unknown)
+        # An attempt that the timeout has cut short must not hide the cause.
+        failures = {attempt.endpoint: NoResponseError() for attempt in call.silent} | call.failures
         outcome = "; the write may or may not have happened" if unknown else ""
-        causes = "".join(f"; {endpoint}: {error}" for endpoint, error in (self._members.problems() | failures).items())
+        causes = "".join(f"; {endpoint}: {error}" for endpoint, error in (self.failover.members.problems() | failures).items())
         timed_out = unavailable(f"no member has completed the request in time{outcome}{causes}", outcome_unknown=unknown)
         timed_out.reason = next((error.reason for error in failures.values() if error.reason != "OTHER"), "OTHER")
-        raise timed_out
+        if call.has_timed_out:
+            timed_out.__cause__ = NoResponseError()
+        return timed_out
 
     async def was_denied_by(self, cluster: str) -> bool | None:
         """Report whether the member that has last denied access belongs to the cluster with this ID. None means unknown."""
@@ -222,42 +232,56 @@ class Transport:
             return None
         request = Request("GET", "/v1/login", headers={"Concord-Cluster": cluster})  # needs no valid credentials
         try:
-            await self._send_once(request, self._denier, PATIENCE)
+            async with time_limit(PATIENCE):
+                await self._send_once(request, Attempt(self._denier, token=self._token))
+        except TimeoutError:
+            return None
         except ConcordError as error:
             return False if error.reason == "OTHER_CLUSTER" else None
         return True
 
-    def record_failure(self, endpoint: Endpoint, error: ConcordError) -> None:
-        log.debug("request to %s failed: %s", endpoint, error)
-        self._members.failures[endpoint] += 1
-        self._members.refresh()
-        for connection in self._idle.pop(endpoint, []):  # each of them could cost another timeout
-            connection.close()
-
     @asynccontextmanager
-    async def exchange(self, endpoint: Endpoint, request: Request, patience: float) -> AsyncIterator[tuple[Connection, h11.Response]]:
+    async def exchange(self, attempt: Attempt, request: Request) -> AsyncIterator[h11.Response]:
         """Send a request once, and provide a successful response whose body is unread. An exception closes the connection."""
         target, content = request.target(), request.content
         headers = {"Accept": "application/json", "User-Agent": "concord-python", **request.headers}
         if content:
             headers["Content-Type"] = "application/octet-stream" if isinstance(request.body, bytes) else "application/json"
-        if self._token:
-            headers["Authorization"] = f"Bearer {self._token}"
-        connection = await self._connect(endpoint, patience - request.delay)
+        if attempt.token:
+            headers["Authorization"] = f"Bearer {attempt.token}"
+        pool = self.failover.pool
+        connection = attempt.connection = await pool.take(attempt)
+        attempt.progressed_at = now()
+        attempt.delay = request.delay
+        attempt.is_sent = True
         try:
-            response = await connection.request(request.method, target, headers, content, patience)
+            response = await connection.request(request.method, target, headers, content)
+            self._record_head(attempt, response)
             if response.status_code < 300:
-                self._members.failures[endpoint] = 0
-                yield connection, response
+                yield response
                 return
-            body = await self._read_json(connection, response, patience)
+            body = await self._read_json(attempt)
+        except asyncio.CancelledError:
+            pool.give_up(attempt)
+            raise
         except BaseException:
-            connection.close()
+            if attempt.connection:
+                connection.close()
             raise
         raise from_json(body)
 
-    async def _read_json(self, connection: Connection, response: h11.Response, patience: float) -> Any:
-        data, status = await connection.read_all(patience), response.status_code
+    def _record_head(self, attempt: Attempt, response: h11.Response) -> None:
+        attempt.status = response.status_code
+        attempt.delay = 0
+        attempt.retry_at = now() + _retry_after(response)
+        if now() - attempt.progressed_at < PROMPT_SECONDS:
+            self.failover.budget.record_prompt_response()
+            self.failover.pool.forgive(attempt.endpoint)
+
+    async def _read_json(self, attempt: Attempt) -> Any:
+        assert attempt.connection
+        data, status = await attempt.connection.read_all(), attempt.status
+        self.failover.pool.release(attempt)
         try:
             body = json.loads(data)
         except ValueError:
@@ -265,71 +289,53 @@ class Transport:
         if not isinstance(body, dict) or (status >= 300 and not {"code", "message"} <= body.keys()):
             message = f"unexpected response with the status {status}: {data[:200].decode(errors='replace').strip()!r}"
             raise ConcordError(message) if 300 <= status < 500 and status != 429 else unavailable(message, outcome_unknown=True)
-        idle = self._idle.setdefault(connection.endpoint, [])
-        if len(idle) < 2 * _MAX_CALLS and connection.recycle():
-            idle.append(connection)
-        else:
-            connection.close()
         return body
 
-    async def _connect(self, endpoint: Endpoint, patience: float) -> Connection:
-        while self._idle.get(endpoint):
-            if not (connection := self._idle[endpoint].pop()).closed:
-                return connection
-        outdated = (self.settings.tls_ca or self.settings.tls_cert) and now() - self._tls_read_at > _TLS_RELOAD_SECONDS
-        if endpoint.tls and not self._tls:
-            self._tls = self.settings.read_tls()
-        elif outdated or self._tls_settings != self.settings:
-            with suppress(SettingsError):  # another program is replacing the files
-                self._tls, self._tls_read_at, self._tls_settings = self.settings.read_tls(), now(), self.settings
-        connection = await Connection.open(endpoint, self._tls if endpoint.tls else None, self.settings.tls_server_name, patience)
-        if self._closed.is_set():
-            connection.close()
-            raise unavailable("the client is closed")
-        self._connections.add(connection)
-        return connection
-
-    async def _await_login(self, endpoint: Endpoint, patience: float, *, timeout: float) -> None:
+    async def _await_login(self, attempt: Attempt) -> None:
         """Calls share the login at a member. It outlives a call whose timeout ends, so that a later call can use it."""
-        if not (login := self._logins.get(endpoint)):
-            login = self._logins[endpoint] = asyncio.create_task(self._log_in(endpoint, max(patience, PATIENCE)))
-        await asyncio.wait([login], timeout=timeout)
-        if not login.done() or login.cancelled():
+        if not (login := self._logins.get(attempt.endpoint)):
+            login = self._logins[attempt.endpoint] = asyncio.create_task(self._log_in(replace(attempt)))
+        await asyncio.wait([login])
+        if login.cancelled():
             raise unavailable("the login has not finished")
-        if error := login.result():
-            raise copy.copy(error)  # each call sets its own outcome
+        if refusal := login.result():
+            attempt.status, attempt.retry_at = refusal.attempt.status, refusal.attempt.retry_at
+            raise copy.copy(refusal.error)  # each call sets its own outcome
 
-    async def _log_in(self, endpoint: Endpoint, patience: float) -> ConcordError | None:
+    async def _log_in(self, attempt: Attempt) -> _FailedLogin | None:
         """Return the error, because no call may be left to catch it."""
         try:
-            if self._jwt:
-                await self._send_jwt(self._jwt, endpoint, patience)
-            else:
-                await self._send_password(endpoint, patience)
+            async with time_limit(max(LINGER, self.timeout / 2)):
+                if self._jwt:
+                    await self._send_jwt(self._jwt, attempt)
+                else:
+                    await self._send_password(attempt)
+        except TimeoutError:
+            return _FailedLogin(attempt, NoResponseError("the login has not finished"))
         except ConcordError as error:
             if error.reason != "AUTH_NOT_ENABLED":
                 error.outcome_unknown = False  # the request of the caller was not sent
-                return error
+                return _FailedLogin(attempt, error)
         finally:
-            del self._logins[endpoint]
+            del self._logins[attempt.endpoint]
         self._needs_login = False
         return None
 
-    async def _send_password(self, endpoint: Endpoint, patience: float) -> None:
+    async def _send_password(self, attempt: Attempt) -> None:
         credentials = {"user": self.settings.user, "password": self.settings.password}
         request = Request("POST", "/v1/login", body=credentials, headers={"Concord-Cookie": "true"})
-        async with self.exchange(endpoint, request, patience) as (connection, response):
-            await self._read_json(connection, response, patience)
+        async with self.exchange(attempt, request) as response:
+            await self._read_json(attempt)
         cookies = (value.decode() for name, value in response.headers if name == b"set-cookie" and value.startswith(b"concord"))
         self._token = next(cookies, "").partition(";")[0].partition("=")[2]
 
-    async def _send_jwt(self, source: JWTSource, endpoint: Endpoint, patience: float) -> None:
+    async def _send_jwt(self, source: JWTSource, attempt: Attempt) -> None:
         """Log in, or extend the token. An extended token remains the same, so streams continue."""
-        jwt = await source.read(max(patience, PATIENCE))
+        jwt = await source.read(LINGER)
         awaits_jwt = self._renewal is not None and self.settings.jwt_source.startswith("file:")
         request = Request("POST", "/v1/login/jwt", body={"jwt": jwt, "token": self._token, "awaits_jwt": awaits_jwt})
-        async with self.exchange(endpoint, request, patience) as (connection, response):
-            login = await self._read_json(connection, response, patience)
+        async with self.exchange(attempt, request):
+            login = await self._read_json(attempt)
         self._token, ttl = login["token"], login["ttl_ms"] / 1000
         self._renew_after(ttl / 3, source, ttl)
 
@@ -337,7 +343,7 @@ class Transport:
         owner = ref(self)  # the timer must not retain a client that was never closed
 
         def start() -> None:
-            if (transport := owner()) and not transport._closed.is_set():
+            if (transport := owner()) and not transport.failover.closed:
                 transport._renewing = asyncio.ensure_future(transport._renew(source, ttl))
 
         if self._renewal:

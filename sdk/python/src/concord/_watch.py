@@ -9,6 +9,7 @@ from ._failures import Failures
 from ._keys import Entry, entry_fields
 from ._resource import Resource, close_after
 from ._stream import Stream
+from ._time import time_limit
 
 
 @dataclass(frozen=True)
@@ -58,7 +59,7 @@ class AsyncWatch(Resource):
         return batch
 
     async def _receive(self, timeout: float | None) -> None:
-        async with asyncio.timeout(timeout), self._reading:
+        async with time_limit(timeout), self._reading:
             while not self._batch:
                 # The read outlives a timeout. Otherwise, a caller with short timeouts would never
                 # notice a paused member.

@@ -1,0 +1,312 @@
+"""What a client does, and does not do, after a timeout."""
+
+import asyncio
+import os
+import subprocess
+import sys
+import tempfile
+import unittest
+from collections.abc import Callable, Coroutine
+from pathlib import Path
+from typing import Any, TypeVar
+from unittest import mock
+
+import h11
+from fakes import REFUSAL, FakeMember
+from support import LONG, Relay
+
+import concord
+from concord._budget import Budget
+from concord._resumption import Resumption
+from concord._settings import resolve
+from concord._stream import Stream
+from concord._time import now
+from concord._transport import Transport
+from concord._wire import Request
+
+T = TypeVar("T")
+READ, RENEWAL, WATCH = Request("GET", "/read"), Request("PUT", "/renewal"), Request("GET", "/watch")
+PATIENCE = 0.05
+NEVER = 1e9
+
+
+async def until(condition: Callable[[], object]) -> None:
+    deadline = now() + LONG
+    while not condition():
+        assert now() < deadline, "the condition has remained false"
+        await asyncio.sleep(0.005)
+
+
+async def settle() -> None:
+    """Give the client the time for requests that it must not send."""
+    await asyncio.sleep(8 * PATIENCE)
+
+
+class Tokens(unittest.TestCase):
+    def test_refill_and_reserve(self) -> None:
+        def take_all(*, is_renewal: bool) -> int:
+            return sum(budget.take(is_renewal=is_renewal) for _ in range(10))
+
+        clock = self.enterContext(mock.patch("concord._budget.now", return_value=0))
+        budget = Budget()
+        self.assertEqual([take_all(is_renewal=False), take_all(is_renewal=True)], [3, 3])
+        self.assertEqual([budget.delay(is_renewal=False), budget.delay(is_renewal=True)], [20, 5])
+        clock.return_value = 10
+        self.assertEqual([take_all(is_renewal=False), take_all(is_renewal=True)], [0, 2])
+        for _ in range(11):
+            budget.record_prompt_response()
+        self.assertEqual(take_all(is_renewal=True), 1)
+        clock.return_value = 1000
+        self.assertEqual(take_all(is_renewal=True), 6)
+
+
+class Slowness(unittest.IsolatedAsyncioTestCase):
+    async def asyncSetUp(self) -> None:
+        asyncio.get_running_loop().set_debug(False)
+        self.enterContext(mock.patch.multiple("concord._budget", _REFILL_SECONDS=NEVER, _TOKENS_PER_RESPONSE=0))
+        self.members = [await self.enterAsyncContext(FakeMember()) for _ in range(3)]
+        self.a, self.b, self.c = self.members
+        self.transport = self.connect(*self.members)
+
+    def connect(self, *members: FakeMember) -> Transport:
+        transport = Transport(resolve([member.address for member in members], {}), LONG)
+        self.addAsyncCleanup(transport.close)
+        return transport
+
+    def start(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+        task = asyncio.create_task(work)
+        self.addCleanup(task.cancel)
+        return task
+
+    def read(self, patience: float = PATIENCE) -> asyncio.Task[Any]:
+        return self.start(self.transport.send(READ, patience=patience))
+
+    def renew(self, patience: float = PATIENCE) -> asyncio.Task[float]:
+        return self.start(self.transport.send_renewal(RENEWAL, timeout=LONG, patience=patience))
+
+    def hang(self, *members: FakeMember) -> None:
+        for member in members:
+            member.hangs = True
+
+    def counts(self) -> list[int]:
+        return [len(member.requests) for member in self.members]
+
+    def take_tokens(self) -> int:
+        """Take the tokens outside the reserve, and return their number."""
+        return sum(self.transport.failover.budget.take(is_renewal=False) for _ in range(10))
+
+    async def test_calls_share_three_tokens_and_renewals_get_the_rest(self) -> None:
+        self.hang(*self.members)
+        for _ in range(20):
+            self.read()
+        await until(lambda: sum(self.counts()) >= 23)
+        await settle()
+        self.assertEqual(sum(self.counts()), 23)
+        self.b.hangs = False
+        await self.renew()
+
+    async def test_first_response_counts(self) -> None:
+        self.hang(*self.members)
+        for start in (self.read, self.renew):
+            for member in self.members:
+                member.requests.clear()
+            call = start()
+            await until(lambda: self.a.requests and self.b.requests + self.c.requests)
+            self.a.requests[0].respond()
+            await asyncio.wait_for(call, LONG)
+
+    async def test_client_stays_without_evidence_and_keeps_its_connections(self) -> None:
+        self.transport = self.connect(self.a, self.b)
+        await asyncio.gather(*(self.read(LONG) for _ in range(4)))
+        self.take_tokens()
+        self.hang(self.a, self.b)
+        with self.assertRaises(concord.UnavailableError):
+            await self.transport.send(READ, timeout=4 * PATIENCE)
+        await until(lambda: len(self.a.requests) == 5)
+        self.a.requests[-1].respond()
+        self.a.hangs = False
+        await settle()
+        await asyncio.gather(*(self.read(LONG) for _ in range(4)))
+        self.assertEqual((self.counts(), len(self.a.writers)), ([9, 0, 0], 4))
+
+    async def test_one_token_moves_all_calls(self) -> None:
+        self.hang(self.a)
+        await asyncio.gather(*(self.renew(patience=1) for _ in range(50)))
+        await self.read(LONG)
+        self.assertEqual((self.counts(), self.take_tokens()), ([50, 51, 0], 2))
+
+    async def test_two_hanging_members_cost_two_tokens(self) -> None:
+        self.hang(self.a, self.b)
+        await asyncio.gather(*(self.read(patience=0.5) for _ in range(20)))
+        self.assertEqual((self.counts(), self.take_tokens()), ([20, 1, 20], 1))
+
+    async def test_only_address_with_dead_connections(self) -> None:
+        self.transport = self.connect(self.a)
+        await asyncio.gather(*(self.read(LONG) for _ in range(20)))
+        for writer in self.a.writers:
+            writer.transport.pause_reading()  # type: ignore[attr-defined]
+        await asyncio.wait_for(asyncio.gather(*(self.renew(patience=0.3) for _ in range(10))), LONG)
+
+    async def test_definite_errors_are_free(self) -> None:
+        self.take_tokens()
+        self.a.kill()
+        self.hang(self.b)
+        self.c.kill()
+        call = self.read(LONG)
+        for count in range(1, 6):
+            await until(lambda: len(self.b.requests) == count)  # noqa: B023
+            self.b.requests[-1].respond(503 if count < 5 else 200)
+        await call
+        self.assertEqual(len(self.b.writers), 1)
+
+    async def test_refusal_closes_no_connection(self) -> None:
+        self.transport = self.connect(self.a)
+        await asyncio.gather(*(self.read(LONG) for _ in range(2)))
+        self.hang(self.a)
+        call = self.read(LONG)
+        await until(lambda: len(self.a.requests) == 3)
+        self.a.hangs = False
+        refused_at = now()
+        self.a.requests[-1].respond(429, REFUSAL, "Retry-After: 1\r\n")
+        await call
+        self.assertGreaterEqual(self.a.requests[-1].at - refused_at, 1)
+        await asyncio.gather(*(self.read(LONG) for _ in range(2)))
+        self.assertEqual(len(self.a.writers), 2)
+
+    async def test_handshake_outlives_its_call(self) -> None:
+        relay = self.enterContext(Relay())
+        relay.delay = 0.5
+        transport = Transport(resolve([relay.address], {"profile": "test"}), LONG)
+        self.addAsyncCleanup(transport.close)
+        request = Request("PUT", "/v1/keys", {"key": "handshake"})
+        with self.assertRaises(concord.UnavailableError) as raised:
+            await transport.send(request, timeout=0.1)
+        self.assertFalse(raised.exception.outcome_unknown)
+        relay.delay = 0
+        await transport.send(request, patience=LONG)
+        self.assertEqual(relay.connections, 1)
+
+    async def test_replacement_of_a_connection_costs_a_token(self) -> None:
+        self.transport = self.connect(self.a)
+        self.hang(self.a)
+        self.take_tokens()
+        for _ in range(2):
+            call = self.read()
+            await until(lambda: self.a.requests)
+            await settle()
+            call.cancel()
+            await asyncio.wait([call])
+        self.assertEqual(len(self.a.writers), 1)
+        self.a.hangs = False
+        await self.renew()
+
+    async def test_report_after_a_timeout_costs_a_token(self) -> None:
+        self.enterContext(mock.patch.multiple("concord._report", _RENEWAL_SECONDS=PATIENCE, _TIMEOUT=PATIENCE))
+        self.enterContext(mock.patch("concord._stream._SILENCE_SECONDS", NEVER))
+        client = await self.enterAsyncContext(concord.AsyncClient(self.a.address))
+        with self.assertLogs("concord"):
+            await client.config("app/", report="web")
+            self.hang(self.a)
+            await until(lambda: len([report for report in self.a.received("/v1/readers") if report.is_open]) >= 4)
+            await settle()
+        self.assertEqual(len([report for report in self.a.received("/v1/readers") if report.is_open]), 4)
+        self.a.hangs = False
+
+    async def test_silent_stream_stays_open_and_is_noticed_despite_reports(self) -> None:
+        self.enterContext(mock.patch("concord._report._RENEWAL_SECONDS", PATIENCE))
+        self.enterContext(mock.patch("concord._stream._SILENCE_SECONDS", PATIENCE))
+        self.enterContext(mock.patch("concord._live.PATIENCE", PATIENCE))
+        self.enterContext(mock.patch("fakes.Received.start_stream", autospec=True))
+        client = await self.enterAsyncContext(concord.AsyncClient(self.a.address))
+        with self.assertLogs("concord"):
+            opening = self.start(client.config("app/", report="web"))
+            await until(lambda: self.a.requests)
+            stream = self.a.requests[0]
+            stream.writer.write(b"HTTP/1.1 200 OK\r\n\r\n")
+            stream.send_event(1)
+            config = await opening
+        await until(lambda: config.error and len(self.a.received("/v1/readers")) > 3)
+        self.assertTrue(stream.is_open)
+        self.enterContext(mock.patch("concord._stream._SILENCE_SECONDS", NEVER))
+        stream.send_event(2)
+        await until(lambda: not config.error)
+
+    async def test_streams_resume_after_the_renewal_and_in_turn(self) -> None:
+        streams = [Stream(self.transport, WATCH) for _ in range(3)]
+        for stream in streams:
+            await stream.read()
+        self.enterContext(mock.patch("concord._stream._SILENCE_SECONDS", NEVER))
+        self.hang(*self.members)
+        waits = [*(stream.read() for stream in streams), self.transport.send(Request("POST", "/watch-lock", wait=60), patience=LONG)]
+        calls = [self.start(wait) for wait in waits]
+        renewal = self.renew(LONG)
+        await until(lambda: len(self.a.requests) == 5)
+        self.a.kill()
+        await until(lambda: self.b.requests)
+        await settle()
+        self.assertEqual([request.target for request in self.b.requests], ["/renewal"])
+        self.b.requests[0].respond()
+        await renewal
+        for count in range(1, 5):
+            await until(lambda: len(self.b.received("/watch")) >= count)  # noqa: B023
+            await asyncio.sleep(2 * PATIENCE)
+            self.assertEqual(len(self.b.received("/watch")), count)
+            if "heartbeat" in (request := self.b.requests[-1]).target:
+                request.start_stream()
+            else:
+                self.assertEqual(request.target, "/watch-lock?wait=50ms")
+                request.respond()
+        await asyncio.gather(*calls)
+
+    async def test_many_streams_resume_together_and_outwait_a_renewal(self) -> None:
+        self.enterContext(mock.patch("concord._resumption._RENEWAL_WAIT_SECONDS", PATIENCE))
+        resumption = Resumption()
+        with resumption.renewal():
+            turns = [self.start(resumption.await_turn(stream)) for stream in range(70)]
+            await turns[0]
+            await settle()
+        self.assertEqual([turn.done() for turn in turns], [True] * 5 + [False] * 65)
+
+    async def test_close_ends_the_wait_for_a_token(self) -> None:
+        self.hang(self.a)
+        self.take_tokens()
+        stream = Stream(self.transport, WATCH)
+        calls = [self.start(stream.read()), self.read()]
+        await until(lambda: len(self.a.requests) == 2)
+        stream.close()
+        await asyncio.wait(calls[:1])
+        await self.transport.close()
+        for error in await asyncio.gather(*calls, return_exceptions=True):
+            self.assertIsInstance(error, concord.ClosedError)
+
+
+CANCELLED = """if True:
+    import asyncio, concord, os, socket
+    async def work(paused):
+        async with concord.AsyncClient([paused, os.environ["MEMBER_ADDR"]], profile="test") as client:
+            try:
+                asyncio.current_task().cancel()
+                await asyncio.sleep(60)
+            finally:
+                lease = await client.lease()
+                print(await lease.wait_lost(0.01))
+    with socket.create_server(("127.0.0.1", 0)) as paused:
+        try:
+            asyncio.run(work(f"127.0.0.1:{paused.getsockname()[1]}"))
+        except asyncio.CancelledError:
+            pass
+"""
+
+
+class OldestPython(unittest.TestCase):
+    def test_timeouts_work_in_a_cancelled_task(self) -> None:
+        """Debian 12 has Python 3.11.2. On other systems, the test uses the current Python."""
+        check = "import sys; sys.exit(not (3, 11) <= sys.version_info < (3, 11, 3))"
+        system = Path("/usr/bin/python3")
+        is_affected = system.exists() and subprocess.run([system, "-c", check], check=False).returncode == 0
+        modules = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        for module in (concord, h11):
+            modules.joinpath(module.__name__).symlink_to(Path(module.__path__[0]).resolve())
+        line = [str(system) if is_affected else sys.executable, "-B", "-c", CANCELLED]
+        result = subprocess.run(line, env=os.environ | {"PYTHONPATH": str(modules)}, capture_output=True, timeout=LONG, check=False)
+        self.assertEqual(result.stdout, b"False\n", result.stderr)

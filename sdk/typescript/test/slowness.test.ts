@@ -1,0 +1,254 @@
+// What a client does, and does not do, after a timeout.
+
+import assert from 'node:assert/strict';
+import { execFile } from 'node:child_process';
+import { test, type TestContext } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { promisify } from 'node:util';
+import { Budget } from '../src/budget.js';
+import { NoResponseError, unavailable } from '../src/errors.js';
+import { Client } from '../src/index.js';
+import { Reporter } from '../src/report.js';
+import { Resumption } from '../src/resumption.js';
+import { resolve } from '../src/settings.js';
+import { Scope } from '../src/signals.js';
+import { Stream } from '../src/stream.js';
+import { Transport } from '../src/transport.js';
+import { FakeMember, refusal } from './fakes.js';
+import { relayed, until } from './support.js';
+
+const shortMs = 50;
+const longMs = 120_000;
+
+/** Gives the client the time for requests that it must not send. */
+const settle = () => sleep(8 * shortMs);
+const times = <T>(count: number, start: () => Promise<T>) => Promise.all(Array.from({ length: count }, start));
+
+function hang(...members: FakeMember[]): void {
+  for (const member of members) member.hangs = () => true;
+}
+
+function resume(member: FakeMember): void {
+  member.hangs = () => false;
+}
+
+/** Returns three members, and a client that knows some of them. Its tokens do not return. */
+async function setUp(t: TestContext, known = 3) {
+  const members = [await FakeMember.start(), await FakeMember.start(), await FakeMember.start()] as const;
+  const transport = new Transport({ endpoints: members.slice(0, known).map(({ address }) => address).join() }, longMs, () => undefined);
+  t.after(() => transport.close().then(() => members.forEach((member) => member.kill())));
+  const tokens = { left: 6 };
+  const delayMs = ({ isRenewal }: { isRenewal: boolean }) => (tokens.left > (isRenewal ? 0 : 3) ? 0 : longMs);
+  t.mock.method(Budget.prototype, 'delayMs', delayMs);
+  t.mock.method(Budget.prototype, 'take', (work: { isRenewal: boolean }) => delayMs(work) === 0 && tokens.left-- > 0);
+  const [a, b, c] = members;
+  return {
+    a, b, c, transport, tokens,
+    counts: () => members.map(({ requests }) => requests.length),
+    read: (patienceMs = shortMs, limits = {}) => transport.send({ method: 'GET', path: '/read' }, { patienceMs, ...limits }),
+    renew: (patienceMs = shortMs) => transport.sendRenewal({ method: 'PUT', path: '/renewal' }, t.signal, patienceMs),
+  };
+}
+
+test('the refill and the reserve of the budget', (t) => {
+  let nowMs = 0;
+  t.mock.method(performance, 'now', () => nowMs);
+  const budget = new Budget();
+  const takeAll = (isRenewal: boolean) => Array.from({ length: 10 }).filter(() => budget.take({ isRenewal })).length;
+  assert.deepEqual([takeAll(false), takeAll(true)], [3, 3]);
+  assert.deepEqual([budget.delayMs({ isRenewal: false }), budget.delayMs({ isRenewal: true })], [20_000, 5000]);
+  nowMs = 10_000;
+  assert.deepEqual([takeAll(false), takeAll(true)], [0, 2]);
+  for (let i = 0; i < 11; i++) budget.recordPromptResponse();
+  assert.equal(takeAll(true), 1);
+  nowMs = 1_000_000;
+  assert.equal(takeAll(true), 6);
+});
+
+test('calls share three tokens, and renewals get the rest', async (t) => {
+  const { a, b, c, counts, read, renew } = await setUp(t);
+  const total = () => counts().reduce((sum, count) => sum + count);
+  hang(a, b, c);
+  void times(20, () => read(4 * shortMs).catch(() => undefined));
+  await until(() => total() >= 23);
+  await settle();
+  assert.equal(total(), 23);
+  resume(b);
+  await renew();
+});
+
+test('the first response counts', async (t) => {
+  const { a, b, c, read, renew } = await setUp(t);
+  hang(a, b, c);
+  for (const start of [read, renew]) {
+    for (const member of [a, b, c]) member.requests = [];
+    const call = start();
+    await until(() => a.requests.length > 0 && b.requests.length + c.requests.length > 0);
+    assert(a.requests[0]!.isOpen);
+    a.requests[0]!.respond();
+    await call;
+  }
+});
+
+test('a client stays without evidence, and keeps its connections', async (t) => {
+  const { a, b, tokens, counts, read } = await setUp(t, 2);
+  await times(4, () => read(longMs));
+  tokens.left = 3;
+  hang(a, b);
+  await assert.rejects(read(shortMs, { timeoutMs: 4 * shortMs }), { name: 'UnavailableError' });
+  await until(() => a.requests.length === 5);
+  a.requests[4]!.respond();
+  resume(a);
+  await settle();
+  await times(4, () => read(longMs));
+  assert.deepEqual([counts(), a.sockets.length], [[9, 0, 0], 4]);
+});
+
+test('one token moves all calls', async (t) => {
+  const { a, tokens, counts, read, renew } = await setUp(t);
+  hang(a);
+  await times(50, () => renew(1000));
+  await read(longMs);
+  assert.deepEqual([counts(), tokens.left], [[50, 51, 0], 5]);
+});
+
+test('two hanging members cost two tokens', async (t) => {
+  const { a, b, tokens, counts, read } = await setUp(t);
+  hang(a, b);
+  await times(20, () => read(500));
+  assert.deepEqual([counts(), tokens.left], [[20, 1, 20], 4]);
+});
+
+test('the only address has dead connections', async (t) => {
+  const { a, tokens, read, renew } = await setUp(t, 1);
+  await times(20, () => read(longMs));
+  a.dead = [...a.sockets];
+  await times(10, () => renew(300));
+  assert.equal(tokens.left, 4);
+});
+
+test('definite errors are free', async (t) => {
+  const { a, b, c, tokens, read } = await setUp(t);
+  a.kill();
+  hang(b);
+  c.kill();
+  const call = read(longMs);
+  for (let count = 1; count <= 5; count++) {
+    await until(() => b.requests.length === count);
+    b.requests.at(-1)!.respond(count < 5 ? 503 : 200);
+  }
+  await call;
+  assert.deepEqual([b.sockets.length, tokens.left], [1, 6]);
+});
+
+test('a refusal closes no connection', async (t) => {
+  const { a, read } = await setUp(t, 1);
+  await times(2, () => read(longMs));
+  hang(a);
+  const call = read(longMs);
+  await until(() => a.requests.length === 3);
+  resume(a);
+  const refusedAt = performance.now();
+  a.requests[2]!.respond(429, refusal, { 'Retry-After': 1 });
+  await call;
+  assert(a.requests[3]!.at - refusedAt >= 1000);
+  await times(2, () => read(longMs));
+  assert.equal(a.sockets.length, 2);
+});
+
+test('a handshake outlives its call', async (t) => {
+  const { relay, endpoint } = await relayed(t, []);
+  const transport = new Transport(resolve({ profile: 'test', endpoints: [endpoint] }), longMs, assert.ifError);
+  t.after(() => transport.close());
+  Object.assign(relay, { delayMs: 500, connections: 0 });
+  const request = { method: 'PUT', path: '/v1/keys', query: { key: t.name } } as const;
+  await assert.rejects(transport.send(request, { timeoutMs: 100 }), { name: 'UnavailableError', outcomeUnknown: false });
+  relay.delayMs = 0;
+  await transport.send(request, { patienceMs: longMs });
+  assert.equal(relay.connections, 1);
+});
+
+test('the replacement of a connection costs a token', async (t) => {
+  const { a, tokens, read, renew } = await setUp(t, 1);
+  hang(a);
+  tokens.left = 3;
+  for (let i = 0; i < 2; i++) {
+    const stop = new AbortController();
+    const call = read(shortMs, { signal: stop.signal });
+    await until(() => a.requests.length > 0);
+    await settle();
+    stop.abort();
+    await assert.rejects(call, { name: 'AbortError' });
+  }
+  assert.equal(a.sockets.length, 1);
+  resume(a);
+  await renew(longMs);
+  assert.equal(tokens.left, 2);
+});
+
+test('a report after a timeout costs a token', async (t) => {
+  const { transport } = await setUp(t);
+  const send = t.mock.method(transport, 'send', () => Promise.reject(unavailable('too late', { cause: new NoResponseError('') })));
+  const reporter = new Reporter(transport, 'app/', 'web', transport.closing.signal);
+  for (let revision = 1; revision <= 10; revision++) {
+    reporter.record(revision); // a change is reported at once
+    await sleep(10);
+  }
+  assert.equal(send.mock.callCount(), 4);
+});
+
+test('a silent stream stays open, and is noticed despite reports', async (t) => {
+  const { a } = await setUp(t);
+  await using client = new Client({ endpoints: a.address, onError: () => undefined });
+  const config = await client.config('app/', undefined, { report: 'web' });
+  a.hangs = ({ isStream }) => isStream;
+  await until(() => config.error && a.received('/v1/readers').length > 1);
+  assert(a.requests[0]!.isOpen);
+  a.requests[0]!.sendEvent(2);
+  await until(() => !config.error);
+});
+
+test('streams resume after the renewal, and in turn', async (t) => {
+  const { a, b, c, transport, renew } = await setUp(t);
+  const streams = [1, 2, 3].map(() => new Stream(transport, { method: 'GET', path: '/watch' }));
+  await Promise.all(streams.map((stream) => stream.read()));
+  hang(a, b, c);
+  const wait = transport.send({ method: 'POST', path: '/watch-lock', waitMs: 60_000 }, { patienceMs: longMs });
+  const calls = Promise.all([wait, renew(longMs), ...streams.map((stream) => stream.read())]);
+  await until(() => a.requests.length === 5);
+  a.kill();
+  await until(() => b.requests.length > 0);
+  await settle();
+  assert.deepEqual(b.requests.map(({ target }) => target), ['/renewal']);
+  b.requests[0]!.respond();
+  for (let count = 1; count <= 4; count++) {
+    await until(() => b.received('/watch').length >= count);
+    await sleep(2 * shortMs);
+    assert.equal(b.received('/watch').length, count);
+    const request = b.requests.at(-1)!;
+    if (request.isStream) request.sendEvent(2);
+    else request.respond();
+  }
+  await calls;
+  assert.equal(b.received('/watch-lock?wait=50ms').length, 1);
+});
+
+test('many streams resume together', () => {
+  const [resumption, end] = [new Resumption(), new Scope()];
+  const begun: number[] = [];
+  for (let stream = 0; stream < 70; stream++) void resumption.takeTurn(() => begun.push(stream), end.signal);
+  assert.deepEqual(begun, [0, 1, 2, 3, 4]);
+});
+
+test('an unanswered request does not keep the process alive', async (t) => {
+  const { a, b } = await setUp(t);
+  hang(a);
+  const script = `
+    import { Transport } from '${new URL('../src/transport.js', import.meta.url).href}';
+    const transport = new Transport({ endpoints: '${a.address},${b.address}' }, ${longMs}, console.error);
+    await transport.send({ method: 'GET', path: '/read' }, { patienceMs: ${4 * shortMs} });
+    const respondedAt = performance.now();
+    process.on('exit', () => console.log(performance.now() - respondedAt));`;
+  const { stdout } = await promisify(execFile)(process.execPath, ['--input-type=module', '-e', script]);
+  assert(Number(stdout) < 9000, stdout);
+});
