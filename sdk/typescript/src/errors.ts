@@ -102,7 +102,7 @@ export function isTemporary(error: unknown): boolean {
   return ['unavailable', 'canceled', 'resource_exhausted', 'data_loss'].includes(error.code) || error.reason === 'AUTH_OLD_REVISION';
 }
 
-/** Reports whether a call has failed while a member was silent, and not only with definite errors. */
+/** Reports whether a silent member has made a call fail, and not a series of definite errors. */
 export function isTimeout(error: unknown): boolean {
   return error instanceof ConcordError && error.cause instanceof NoResponseError;
 }

@@ -17,7 +17,7 @@ export class Resumption {
     return renewal.finally(() => this.#renewals.delete(renewal));
   }
 
-  /** Calls `begin` when a stream may send a request. Its turn, or the wait, ends with the signal. */
+  /** Calls `begin` when a stream may send a request. The signal ends the turn or the wait. */
   async takeTurn(begin: () => void, signal: AbortSignal): Promise<void> {
     if (this.#renewals.size > 0) {
       const timer = new Scope(signal);

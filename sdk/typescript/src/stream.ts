@@ -143,7 +143,7 @@ function isCurable(error: unknown): boolean {
   return error instanceof AccessError || hasReason(error, 'COMPACTED');
 }
 
-/** Waits for the next event, and reports whether the connection has stopped to deliver data first. */
+/** Waits for the next event, and reports whether the connection has become silent first. */
 async function staysSilent(attempt: Attempt, next: Promise<unknown>): Promise<boolean> {
   const ended = new Alarm();
   const ring = () => ended.ring();

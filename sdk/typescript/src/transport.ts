@@ -140,8 +140,8 @@ export class Transport implements Log {
   }
 
   /**
-   * Calls `run` for one member after another, until an attempt succeeds or fails permanently, or the
-   * call times out.
+   * Calls `run` for one member after another, until an attempt succeeds or fails permanently, or
+   * the call times out.
    */
   async retry<T>(options: RetryOptions<T>, run: (attempt: Attempt) => Promise<T>): Promise<T> {
     const { signal, timeoutMs = this.timeoutMs, patienceMs = defaultPatienceMs, kind = 'plain', request, stalled } = options;
