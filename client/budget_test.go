@@ -199,23 +199,38 @@ func TestWatchesResumeInTurnAfterRenewal(t *testing.T) {
 	}
 }
 
-func TestRenewalLeavesMemberThatHangsInLogin(t *testing.T) {
-	virtual.Run(t, testRenewalLeavesMemberThatHangsInLogin)
-}
-
-func testRenewalLeavesMemberThatHangsInLogin(t *testing.T) {
-	node, _ := withUsers(t, server.AuthConfig{})
-	hanging, working := startBusyMember(t, node, 0), startBusyMember(t, node, 0)
-	c := open(t, client.Config{Endpoints: []string{hanging.address(), working.address()}, User: "alice", Password: "pass"})
-	lease, err := c.Grant(t.Context(), kv.Grant{TTL: time.Hour})
-	if err != nil {
-		t.Fatal(err)
-	}
-	time.Sleep(6 * time.Minute) // the login token expires
-	hanging.slowDown(100 * time.Millisecond)
-	time.AfterFunc(150*time.Millisecond, hanging.silence) // after it has rejected the token
-	if err := renewLikeLock(t, c, lease.ID); err != nil {
-		t.Error(err)
+func TestRenewalThatNeedsLogin(t *testing.T) {
+	for name, disturb := range map[string]func(members []*busyMember){
+		"the member hangs after it has rejected the token": func(members []*busyMember) {
+			members[0].slowDown(100 * time.Millisecond)
+			time.AfterFunc(150*time.Millisecond, members[0].silence)
+		},
+		"all members are slow": func(members []*busyMember) {
+			for _, m := range members {
+				m.slowDown(time.Second)
+			}
+		},
+	} {
+		virtual.Subtest(t, name, func(t *testing.T) {
+			node, _ := withUsers(t, server.AuthConfig{})
+			var members []*busyMember
+			var endpoints []string
+			for range 3 {
+				m := startBusyMember(t, node, 0)
+				members = append(members, m)
+				endpoints = append(endpoints, m.address())
+			}
+			c := open(t, client.Config{Endpoints: endpoints, User: "alice", Password: "pass"})
+			lease, err := c.Grant(t.Context(), kv.Grant{TTL: time.Hour})
+			if err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(6 * time.Minute) // the login token expires
+			disturb(members)
+			if err := renewLikeLock(t, c, lease.ID); err != nil {
+				t.Error(err)
+			}
+		})
 	}
 }
 

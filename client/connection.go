@@ -37,6 +37,8 @@ type connection struct {
 	*grpc.ClientConn
 	session *session
 	running sync.WaitGroup
+	// socketOpened is when the last attempt to connect has begun its handshake, or nil.
+	socketOpened atomic.Pointer[time.Time]
 
 	// stream is the gRPC stream on which new calls are sent, several in one message. It is nil
 	// while calls are rare, and each call is then sent as a unary call.

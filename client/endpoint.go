@@ -69,8 +69,6 @@ type endpoint struct {
 	// the reason why the last call was not sent, or nil if it was sent.
 	dialError     atomic.Pointer[error]
 	notSentReason atomic.Pointer[kv.Error]
-	// hasSocket is true if the last attempt of gRPC to connect has reached its handshake.
-	hasSocket atomic.Bool
 	// handshakeError is the result of the last handshake.
 	handshakeError atomic.Pointer[error]
 
@@ -105,13 +103,16 @@ func newEndpoint(address string, cfg *Config, session *session) (*endpoint, erro
 		check.checkHTTP(e.http.client.Transport.(*http.Transport), cfg.Timeout)
 	}
 	e.dial = func() (*connection, error) {
+		c := &connection{session: session}
 		opts := []grpc.DialOption{
 			grpc.WithTransportCredentials(security),
 			grpc.WithPerRPCCredentials(e.author),
 			grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
-				e.hasSocket.Store(false)
+				c.socketOpened.Store(nil)
 				socket, err := e.connect(ctx, cfg.DialTimeout)
-				e.hasSocket.Store(err == nil)
+				if err == nil {
+					c.socketOpened.Store(new(time.Now()))
+				}
 				return socket, err
 			}),
 			grpc.WithNoProxy(),
@@ -139,7 +140,8 @@ func newEndpoint(address string, cfg *Config, session *session) (*endpoint, erro
 		if err != nil {
 			return nil, err
 		}
-		return &connection{ClientConn: conn, session: session}, nil
+		c.ClientConn = conn
+		return c, nil
 	}
 	conn, err := e.dial()
 	if err != nil {
@@ -236,7 +238,7 @@ func (e *endpoint) notSent(err error) error {
 		if op, ok := errors.AsType[*net.OpError](*refused); ok {
 			why = op.Err.Error() // without the address, which is added below
 		}
-	case errors.Is(err, kv.ErrTimeout) && e.hasSocket.Load() && e.isConnecting():
+	case errors.Is(err, kv.ErrTimeout) && e.isInHandshake():
 		why = "no handshake before the timeout"
 		reason = ErrNoHandshake
 	case errors.Is(err, kv.ErrTimeout):
@@ -250,6 +252,8 @@ func (e *endpoint) notSent(err error) error {
 	e.notSentReason.Store(failure)
 	return failure
 }
+
+func (e *endpoint) isInHandshake() bool { return e.isConnecting() && e.conn.Load().socketOpened.Load() != nil }
 
 // connect opens a network connection to e, and records the result in e.dialError. If the address of
 // e came from the member list, connect first verifies that the expected member responds there.

@@ -16,7 +16,11 @@ import (
 
 // A timeout during the last try must not replace the more useful reason of an earlier one.
 func TestNotSentRetainsTheReason(t *testing.T) {
-	e := &endpoint{address: "a:1"}
+	e, err := newEndpoint("a:1", new(Config{}.withDefaults()), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer e.close()
 	for _, c := range []struct {
 		err  error
 		want string

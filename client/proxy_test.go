@@ -110,6 +110,18 @@ func TestProxyGivesNewConnectionToPausedMember(t *testing.T) {
 			t.Errorf("the read has taken %v, with the error %v", time.Since(began), err)
 		}
 	})
+	virtual.Subtest(t, "holder after a failed attempt", func(t *testing.T) {
+		members, c := connectThroughProxy(t, 7, client.Config{})
+		lease := holdLease(t, c)
+		members[1].kill()
+		members[2].pause(time.Minute)
+		time.Sleep(20 * time.Second)
+		members[0].kill()
+		time.Sleep(15 * time.Second)
+		if lease.Err() != nil {
+			t.Error(context.Cause(lease))
+		}
+	})
 	virtual.Subtest(t, "holder", func(t *testing.T) {
 		members, c := connectThroughProxy(t, 3, client.Config{})
 		lease := holdLease(t, c)

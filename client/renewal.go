@@ -44,6 +44,12 @@ func (c *Client) renew(ctx context.Context, request *pb.LeaseKeepAliveRequest) (
 	return response, err
 }
 
+// isRenewing reports whether the newest renewal is still open.
+func (c *Client) isRenewing() bool {
+	r := c.lastRenewal.Load()
+	return r != nil && r.ctx.Err() == nil
+}
+
 // awaitRenewal waits for the end of the newest renewal, unless that takes very long.
 func (c *Client) awaitRenewal(ctx context.Context) {
 	r := c.lastRenewal.Load()
@@ -58,20 +64,13 @@ func (c *Client) awaitRenewal(ctx context.Context) {
 }
 
 func (r *renewal) attempt(ctx context.Context, e *endpoint) (_ *pb.LeaseKeepAliveResponse, sent bool, _ error) {
-	ctx, abandon := context.WithCancelCause(ctx)
-	defer abandon(nil)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	overtaken := e.nextOvertaking()
-	timer := time.AfterFunc(r.patience(), func() {
-		r.copyWhileWaiting(ctx, e, overtaken)
-		abandon(errAbandoned)
-	})
+	timer := time.AfterFunc(r.patience(), func() { r.copyWhileWaiting(ctx, e, overtaken) })
 	defer timer.Stop()
 	// A renewal waits for a slow handshake despite Config.ConnectTimeout: its copies fail over.
-	response, sent, err := callWhenConnected(ctx, r.client, e, r.client.isFirstContact(), r.send)
-	if err != nil && context.Cause(ctx) == errAbandoned {
-		err = e.loginFailure(kv.ErrTimeout)
-	}
-	return response, sent, err
+	return callWhenConnected(ctx, r.client, e, r.client.isFirstContact(), r.send)
 }
 
 // patience returns the time until an attempt sends its first copy.
@@ -90,14 +89,9 @@ func (r *renewal) send(ctx context.Context, conn *connection, opts ...grpc.CallO
 }
 
 // copyWhileWaiting sends copies until ctx, the context of the attempt at the endpoint slow, ends.
-// It returns earlier if the attempt must give up its login, for which the copies would only wait.
 func (r *renewal) copyWhileWaiting(ctx context.Context, slow *endpoint, overtaken <-chan struct{}) {
 	c := r.client
 	for ctx.Err() == nil {
-		blocksCopies := c.session.isLoggingIn() && len(c.endpoints()) > 1
-		if blocksCopies && c.budget.takeForRenewal() {
-			return
-		}
 		pause := 2 * c.cfg.Stall
 		if isClosed(overtaken) { // another call has paid for the move
 			overtaken = nil
@@ -165,7 +159,7 @@ func (r *renewal) runCopy(slow, target *endpoint) {
 func (r *renewal) sendCopy(slow, e *endpoint) {
 	ctx, cancel := context.WithTimeout(r.ctx, maxOpenStalls*r.client.budget.stall)
 	defer cancel()
-	response, _, err := callEndpoint(ctx, e, r.send)
+	response, _, err := callEndpoint(context.WithValue(ctx, ownLoginKey{}, true), e, r.send)
 	isDecisive := err == nil || errors.Is(err, kv.ErrLeaseNotFound)
 	if !isDecisive || !r.ofCopy.CompareAndSwap(nil, &renewalResult{response: response, err: err}) {
 		return

@@ -119,11 +119,19 @@ func (s *session) ensureLogin(ctx context.Context, e *endpoint) error {
 	return s.login(ctx, e, nil)
 }
 
+// ownLoginKey marks the context of a call that does not wait for the login of another call, which
+// may hang at its endpoint.
+type ownLoginKey struct{}
+
 // login requests a new login token. Pass the gRPC metadata that contains the token to replace.
 func (s *session) login(ctx context.Context, e *endpoint, old *map[string]string) error {
+	if ctx.Value(ownLoginKey{}) != nil {
+		return s.loginNow(ctx, e, old)
+	}
 	select {
 	case s.loginLock <- struct{}{}:
 		defer func() { <-s.loginLock }()
+		return s.loginNow(ctx, e, old)
 	case <-ctx.Done(): // the login of another call can take longer than the time limit of this one
 		return &kv.Error{
 			Code:    kv.Unavailable,
@@ -131,6 +139,9 @@ func (s *session) login(ctx context.Context, e *endpoint, old *map[string]string
 			Message: "nothing was done: timeout while this call waited for another call to log in",
 		}
 	}
+}
+
+func (s *session) loginNow(ctx context.Context, e *endpoint, old *map[string]string) error {
 	// A concurrent call may have logged in already.
 	if s.metadata.Load() != old {
 		return nil

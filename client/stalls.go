@@ -24,12 +24,15 @@ func (c *Client) watchStalls(ctx context.Context) {
 		for _, e := range c.endpoints() {
 			waiting := e.callsInProgress.Load() > 0
 			stalled := e.wasWaiting && waiting && e.reads.Load() == e.seenReads
-			if stalled {
-				c.probe(ctx, e, c.budget.take)
-			}
 			ended := e.endedCalls.Load()
-			if unused := !waiting && ended == e.seenEnded; unused {
+			isUsed := waiting || ended != e.seenEnded
+			switch {
+			case !isUsed:
 				c.stopDialing(e)
+			case e.conn.Load().handshakeTime() > c.cfg.Stall:
+				c.raceHandshake(ctx, e)
+			case stalled:
+				c.probe(ctx, e, c.budget.take)
 			}
 			e.wasWaiting = waiting
 			e.seenEnded = ended
@@ -38,27 +41,17 @@ func (c *Client) watchStalls(ctx context.Context) {
 	}
 }
 
-// probe replaces the connection to e if it hangs. pay takes one token for the check and the new
-// connection.
+// probe sends a health check to e, and replaces the connection if it then delivers no data at all.
+// pay takes one token for the check and the new connection.
 func (c *Client) probe(ctx context.Context, e *endpoint, pay func() bool) {
 	if !e.isProbed.CompareAndSwap(false, true) {
 		return
 	}
 	defer e.isProbed.Store(false)
 	conn := e.conn.Load()
-	state := conn.GetState()
-	// Nothing can overtake a handshake at the only endpoint, which may be a proxy.
-	isOnlyHandshake := state == connectivity.Connecting && len(c.endpoints()) == 1
-	switch {
-	case state == connectivity.Ready && pay():
-		c.replaceIfSilent(ctx, e, conn)
-	case isOnlyHandshake && pay():
-		c.replaceIfSlower(ctx, e, conn)
+	if conn.GetState() != connectivity.Ready || !pay() {
+		return
 	}
-}
-
-// replaceIfSilent sends a health check, and replaces conn if it then delivers no data at all.
-func (c *Client) replaceIfSilent(ctx context.Context, e *endpoint, conn *connection) {
 	reads := e.reads.Load()
 	limited, cancel := context.WithTimeout(ctx, 2*c.cfg.Stall)
 	defer cancel()
@@ -75,8 +68,30 @@ func (c *Client) replaceIfSilent(ctx context.Context, e *endpoint, conn *connect
 	}
 }
 
-// replaceIfSlower opens a second connection, and uses it if it is ready before conn.
-func (c *Client) replaceIfSlower(ctx context.Context, e *endpoint, conn *connection) {
+// handshakeTime returns for how long the connection has had a socket without being ready, or 0.
+// The state alone does not show this: after one failed attempt, gRPC reports a failure until a
+// later one succeeds.
+func (c *connection) handshakeTime() time.Duration {
+	began := c.socketOpened.Load()
+	state := c.GetState()
+	isAttempting := state == connectivity.Connecting || state == connectivity.TransientFailure
+	if began == nil || !isAttempting {
+		return 0
+	}
+	return time.Since(*began)
+}
+
+// raceHandshake opens a second connection if e is the only endpoint, and uses it if it is ready
+// first. No other endpoint can overtake e, which may be a proxy that has chosen a paused member.
+func (c *Client) raceHandshake(ctx context.Context, e *endpoint) {
+	take := c.budget.take
+	if c.isRenewing() {
+		take = c.budget.takeForRenewal
+	}
+	if len(c.endpoints()) > 1 || !take() {
+		return
+	}
+	conn := e.conn.Load()
 	second, err := e.dial()
 	if err != nil {
 		return
