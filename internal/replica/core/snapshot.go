@@ -44,7 +44,7 @@ func (c *Core) beginSnapshotIfDue() bool {
 	if s.taking || c.writes.removal != 0 {
 		return false
 	}
-	logHasGrown := s.newBytes > max(c.options.SnapshotBytes, s.lastSize)
+	logHasGrown := s.newBytes > c.snapshotThreshold()
 	isRequested := s.requested || c.storage.snapshotRequested
 	if !logHasGrown && !isRequested {
 		return false
@@ -53,6 +53,16 @@ func (c *Core) beginSnapshotIfDue() bool {
 	s.requested = false
 	s.newBytes = 0
 	return true
+}
+
+// snapshotThreshold returns the growth of the log after which this member takes a snapshot. It
+// differs between members, which have the same log: writes would be slow while a majority is busy
+// with snapshots.
+func (c *Core) snapshotThreshold() int64 {
+	const positions, stepDivisor = 8, 32
+	threshold := max(c.options.SnapshotBytes, c.snapshots.lastSize)
+	position, _ := slices.BinarySearch(c.conf.members, c.id)
+	return threshold - threshold/stepDivisor*int64(position%positions)
 }
 
 // snapshotCreated records the new local snapshot s in the Raft log. Once this record is durable,

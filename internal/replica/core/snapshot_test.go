@@ -2,6 +2,7 @@ package core
 
 import (
 	"bytes"
+	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -403,5 +404,28 @@ func TestSizesBelongToOneSnapshot(t *testing.T) {
 	c.send(&raftpb.Message{Type: raftpb.MsgSnap.Enum(), To: new(uint64(2)), Snapshot: raftSnapshot(older)})
 	if got, _ := ParseSnapshotHeader(c.Take().Snapshots[0].Header); got != (SnapshotInfo{}) {
 		t.Errorf("the header of the older snapshot announces %+v", got)
+	}
+}
+
+func TestMembersTakeSnapshotsAtDifferentEntries(t *testing.T) {
+	t.Parallel()
+	s := newSimulation(t, 1, 5, Options{SnapshotBytes: 32 << 10})
+	s.lossless = true
+	s.run(3 * time.Second)
+	firstSnapshots := map[uint64]uint64{} // the member, by the index of its snapshot
+	for i := 0; len(firstSnapshots) < len(s.members) && i < 1000; i++ {
+		s.find(Leader).propose(fmt.Sprintf("%0100d", i))
+		s.run(20 * time.Millisecond)
+		for _, m := range s.members {
+			if index := m.core.storage.snapshot.Index; index > 1 {
+				if other, isTaken := firstSnapshots[index]; isTaken && other != m.id {
+					t.Fatalf("members %d and %d have both taken a snapshot at entry %d", other, m.id, index)
+				}
+				firstSnapshots[index] = m.id
+			}
+		}
+	}
+	if len(firstSnapshots) < len(s.members) {
+		t.Errorf("only these snapshots were taken: %v", firstSnapshots)
 	}
 }
