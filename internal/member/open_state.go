@@ -89,7 +89,7 @@ func (n *Node) openState(id memberfile.File) (err error) {
 		Options: replica.Options{
 			HeartbeatInterval: n.cfg.Heartbeat, ElectionTimeout: n.cfg.ElectionTimeout,
 			SnapshotBytes: n.cfg.SnapshotBytes, MaxCommandBytes: n.maxCommandBytes(), LogHold: &n.logHold,
-			ReadLease: id.ReadLease, UncheckedRemovals: n.cfg.OperatorManaged,
+			ReadLease: id.ReadLease, UncheckedRemovals: n.cfg.OperatorManaged, OnlyKeepsTime: machine.OnlyKeepsTime,
 		},
 		DiskSpace: func() (size, free int64) { return stats.DiskSpace(dir) },
 		Now:       n.cfg.Hooks.Now, Wall: n.wallClock, Logger: n.log, LostIndex: id.LostIndex,

@@ -97,6 +97,7 @@ func (s *simulation) replicaOptions() core.Options {
 		ElectionTimeout:   s.settings.election,
 		TickInterval:      s.settings.tick,
 		ReadLease:         l.readLease,
+		OnlyKeepsTime:     machine.OnlyKeepsTime,
 		MaxMessageBytes:   l.messageBytes,
 		SnapshotBytes:     l.snapshotBytes,
 		CatchUpBytes:      l.catchUpBytes,

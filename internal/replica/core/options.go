@@ -58,12 +58,16 @@ type Options struct {
 	CacheBytes int64
 	// SnapshotBytes is the number of bytes by which the log grows before the replica takes the next
 	// snapshot. If the last snapshot is larger, its size applies instead. The default is 64 MiB.
+	// Members use up to 7/32 less, so that they take their snapshots at different times.
 	SnapshotBytes int64
 	// CatchUpBytes is the maximum size of the log entries that are retained only for slow
 	// followers. The default is 2*max(SnapshotBytes, size of the last snapshot) + SnapshotBytes.
 	CatchUpBytes int64
 	// LogHold, if not nil, names entries that are retained like those for a slow follower.
 	LogHold LogHold
+	// OnlyKeepsTime, if not nil, reports whether a command changes no data, such as the renewal of
+	// a lease. The commit of such a command waits longer for the next write of the log.
+	OnlyKeepsTime func(command []byte) bool
 }
 
 // LogHold keeps entries for a reader of the log other than raft, such as the scheduled backups.

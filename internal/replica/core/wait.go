@@ -28,7 +28,7 @@ func (c *Core) NextTick(scheduled int64) int64 {
 }
 
 func (c *Core) findNextTick() int64 {
-	tick, heartbeat := int64(c.options.TickInterval), int64(c.options.HeartbeatInterval)
+	tick := int64(c.options.TickInterval)
 	if at := c.commits.sendAt; at != 0 {
 		return min(at, c.lastTick+tick)
 	}
@@ -40,7 +40,7 @@ func (c *Core) findNextTick() int64 {
 	canSaveCommit := w.maxCommit() > w.savedCommit
 	willSaveCommit := w.hardState.Commit > w.savedCommit && !c.isRemoved()
 	if canSaveCommit || willSaveCommit {
-		save := max(w.lastDone+heartbeat+1, c.lastTick+tick) // see saveCommitIndex
+		save := max(c.commitSaveTime()+1, c.lastTick+tick)
 		return min(cmp.Or(next, save), save)
 	}
 	return next

@@ -20,6 +20,7 @@ type logWrites struct {
 	// committed is the highest index that raft has reported as committed. removal is the index of
 	// the committed entry that removes this member, or 0.
 	committed, removal uint64
+	lastChange         uint64 // index of the last committed entry that does more than keep time
 	lastDone           int64  // time at which the last log write was durable
 	lastIndex          uint64 // last index in a write, durable or not
 	lastSeq            uint64 // sequence of the last write
@@ -104,6 +105,44 @@ func (c *Core) entriesCommitted(ents []*raftpb.Entry) {
 			c.writes.removal = e.GetIndex()
 		}
 	}
+	for _, e := range slices.Backward(ents) {
+		if !c.onlyKeepsTime(e) {
+			c.writes.lastChange = e.GetIndex()
+			break
+		}
+	}
+}
+
+// onlyKeepsTime reports whether e has one command, to which [Options.OnlyKeepsTime] applies. An
+// entry with several commands belongs to a load whose next write follows soon anyway.
+func (c *Core) onlyKeepsTime(e *raftpb.Entry) bool {
+	if c.options.OnlyKeepsTime == nil || e.GetType() != raftpb.EntryNormal || len(e.GetData()) == 0 {
+		return false
+	}
+	_, _, groups, err := payloadTime(e.GetData())
+	if err != nil {
+		return false
+	}
+	group, rest, err := parseGroup(groups)
+	if err != nil || group.count != 1 || len(rest) > 0 {
+		return false
+	}
+	commands, err := appendCommands(make([][]byte, 0, 1), group)
+	return err == nil && c.options.OnlyKeepsTime(commands[0])
+}
+
+// timeCommitDelay is how long the commit of entries that only keep time may stay unsaved. It
+// exceeds the second between the time entries of an idle leader, each of which saves the last.
+const timeCommitDelay = 3 * time.Second
+
+// commitSaveTime returns the time after which saveCommitIndex writes the commit index.
+func (c *Core) commitSaveTime() int64 {
+	w := &c.writes
+	hasUnseenEntries := w.hardState.Commit > max(w.committed, w.savedCommit) // raft has not handed them out
+	if w.lastChange > w.savedCommit || hasUnseenEntries {
+		return w.lastDone + int64(c.options.HeartbeatInterval)
+	}
+	return w.lastDone + int64(max(c.options.HeartbeatInterval, timeCommitDelay))
 }
 
 func removesMember(cc *raftpb.ConfChangeV2, id uint64) bool {
@@ -152,7 +191,7 @@ func (c *Core) startWrite(w pendingWrite, b raftlog.Batch) {
 // serve the same data as before the restart, even if it cannot reach a majority.
 func (c *Core) saveCommitIndex() {
 	w := &c.writes
-	logIsIdle := len(w.pending) == 0 && c.now-w.lastDone > int64(c.options.HeartbeatInterval)
+	logIsIdle := len(w.pending) == 0 && c.now > c.commitSaveTime()
 	if w.maxCommit() <= w.savedCommit || !logIsIdle {
 		return
 	}

@@ -1,6 +1,8 @@
 package core
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -121,5 +123,39 @@ func TestEmptyAppendsCauseNoWrites(t *testing.T) {
 	}
 	if got := len(c.writes.pending); got != 1 {
 		t.Errorf("%d writes wait for the disk, want 1", got)
+	}
+}
+
+func TestCommitOfTimeEntryWaitsForNextWrite(t *testing.T) {
+	t.Parallel()
+	isTime := func(command []byte) bool { return strings.HasPrefix(string(command), "time") }
+	for _, voters := range []int{1, 3} {
+		s := newSimulation(t, 1, voters, Options{OnlyKeepsTime: isTime})
+		s.lossless = true
+		s.run(3 * time.Second)
+		for i, c := range []struct {
+			commands []string
+			isSaved  bool
+		}{
+			{[]string{"time"}, false}, {[]string{"put"}, true}, {[]string{"put", "time"}, true}, {[]string{"time"}, false},
+		} {
+			leader := s.find(Leader)
+			first := leader.core.writes.lastIndex + 1
+			for _, command := range c.commands {
+				leader.propose(fmt.Sprint(command, i))
+			}
+			s.run(time.Second)
+			for _, m := range s.members {
+				if isSaved := m.log.State().Commit >= first; isSaved != c.isSaved {
+					t.Errorf("%d voters, %q: member %d has stored the commit: %t, want %t", voters, c.commands, m.id, isSaved, c.isSaved)
+				}
+			}
+		}
+		s.run(timeCommitDelay)
+		for _, m := range s.members {
+			if stored, last := m.log.State().Commit, m.core.writes.lastIndex; stored != last {
+				t.Errorf("%d voters: the idle member %d has stored the commit index %d, want %d", voters, m.id, stored, last)
+			}
+		}
 	}
 }

@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"bytes"
 	"encoding/binary"
 	"slices"
 	"time"
@@ -45,6 +46,22 @@ func EncodeKeepAlive(dst []byte, ids ...kv.LeaseID) []byte {
 		dst = binary.AppendVarint(dst, int64(id))
 	}
 	return dst
+}
+
+// OnlyKeepsTime reports whether a command renews leases, or is a [Machine.TimeCommand].
+func OnlyKeepsTime(command []byte) bool {
+	if len(command) < 2 {
+		return false
+	}
+	switch kind(command[0]) {
+	case kindKeepAlive:
+		return true
+	case kindExpire:
+		_, termBytes := binary.Uvarint(command[2:])
+		noLeasesNoKeys := []byte{0, 0} // the author can follow
+		return termBytes > 0 && bytes.HasPrefix(command[2+termBytes:], noLeasesNoKeys)
+	}
+	return false
 }
 
 // EncodeRevoke encodes a command that revokes a lease.
