@@ -2,6 +2,7 @@ package member
 
 import (
 	"context"
+	"time"
 
 	"github.com/concord-kv/concord/internal/layout/revokedkey"
 	"github.com/concord-kv/concord/internal/member/backups"
@@ -65,6 +66,11 @@ func (d Door) Backups() *backups.Host { return d.node.Backups }
 
 // Keys returns the parts of the member that the rotation of cryptographic keys needs.
 func (d Door) Keys() *keyhost.Host { return d.node.Keys }
+
+// PauseMeasuring waits between two measurements of the stored data; see [Node.pauseMeasuring].
+func (d Door) PauseMeasuring(ctx context.Context, interval time.Duration) {
+	d.node.pauseMeasuring(ctx, interval)
+}
 
 // AuthChanged returns a channel that is closed at the next change of a user, role or token.
 func (d Door) AuthChanged() <-chan struct{} { return d.node.machine.AuthChanged() }

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/member/memlimit"
 	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/sys/wakeup"
@@ -18,7 +19,7 @@ func (n *Node) watchMemory(ctx context.Context) error {
 	var reporters sync.WaitGroup
 	defer reporters.Wait()
 	var reporting sync.Map // the IDs of the members for which reportMemory runs
-	for {
+	for ctx.Err() == nil {
 		full, changed := n.memory.Measure(time.Now())
 		n.memory.SetReclaimable(n.reclaimableBytes())
 		n.replica.SetMemory(n.memory.ForReplica())
@@ -48,12 +49,24 @@ func (n *Node) watchMemory(ctx context.Context) error {
 				}
 			}
 		}
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-wakeup.After(n.memory.Interval()):
+		if n.memory.HasRoom() {
+			n.pauseMeasuring(ctx, n.memory.Interval())
+		} else { // a rejected write or freed memory changes the result without an entry
+			wakeup.Sleep(ctx, n.memory.Interval())
 		}
 	}
+	return nil
+}
+
+// pauseMeasuring waits for the interval between two measurements of the memory. The stored data
+// grows only when the member applies an entry, so until then the pause lasts up to a second.
+func (n *Node) pauseMeasuring(ctx context.Context, interval time.Duration) {
+	next := n.replica.Applied() + 1
+	due := wakeup.Next(interval)
+	idle, cancel := context.WithDeadline(ctx, wakeup.Next(time.Second))
+	defer cancel()
+	_ = n.replica.WaitApplied(idle, next) // after an error, only the interval applies
+	retry.Sleep(ctx, time.Until(due))
 }
 
 // reclaimableBytes returns how much memory becomes free after a compaction for lack of memory, once

@@ -199,3 +199,27 @@ func TestMemoryLimitEvents(t *testing.T) {
 		}
 	})
 }
+
+func TestIdleMemberMeasuresItsMemoryOncePerSecond(t *testing.T) {
+	virtualTime(t, func(t *testing.T) {
+		var measurements atomic.Int64
+		heap := func() int64 {
+			measurements.Add(1)
+			return 0
+		}
+		n := open(t, "data", withFS(new(vfs.Mem)), MemoryLimit(memlimit.Min), withHeap(heap))
+		time.Sleep(10 * time.Second)
+		measurements.Store(0)
+		time.Sleep(10*time.Second + 300*time.Millisecond)
+		if got := measurements.Swap(0); got > 12 {
+			t.Errorf("the idle member has measured %d times in 10 s", got)
+		}
+		if _, err := kv.Put(t.Context(), n, "a", "b"); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(n.memory.Interval())
+		if measurements.Load() == 0 {
+			t.Error("a write has not ended the pause")
+		}
+	})
+}

@@ -78,7 +78,7 @@ func (m Member) Run(ctx context.Context, sd *Systemd) (wasReady bool, err error)
 		return nil
 	}
 	adjustHeap := func(ctx context.Context, _ *server.Server) error {
-		AdjustHeapLimit(ctx, memoryLimit, func() int64 { return node.Status().MemoryBytes })
+		AdjustHeapLimit(ctx, memoryLimit, func() int64 { return node.Status().MemoryBytes }, member.Of(node).PauseMeasuring)
 		return nil
 	}
 	tasks := append(m.Serving(node), watch, adjustHeap)

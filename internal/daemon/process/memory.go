@@ -55,8 +55,9 @@ const (
 )
 
 // AdjustHeapLimit keeps tuning Go's soft memory limit and GOGC until ctx ends. The heap and the
-// stored data (stateBytes) should together fit into the given limit.
-func AdjustHeapLimit(ctx context.Context, limit int64, stateBytes func() int64) {
+// stored data (stateBytes) should together fit into the given limit. The function pause waits
+// between two updates: for the given time, or longer while the data cannot grow.
+func AdjustHeapLimit(ctx context.Context, limit int64, stateBytes func() int64, pause func(context.Context, time.Duration)) {
 	if limit <= 0 || os.Getenv("GOMEMLIMIT") != "" {
 		return
 	}
@@ -64,20 +65,16 @@ func AdjustHeapLimit(ctx context.Context, limit int64, stateBytes func() int64) 
 	var adjusting sync.WaitGroup
 	defer adjusting.Wait()
 	if os.Getenv("GOGC") == "" {
-		adjusting.Go(func() { adjustGCPercent(ctx) })
+		adjusting.Go(func() { adjustGCPercent(ctx, min(minGarbage, uint64(limit)/minGarbageShare)) })
 	}
-	for last := int64(math.MaxInt64); ; {
+	for last := int64(math.MaxInt64); ctx.Err() == nil; {
 		state := stateBytes()
 		heap := heapLimit(limit, state)
 		if change := last - heap; max(change, -change) >= limit/heapLimitStep {
 			debug.SetMemoryLimit(heap)
 			last = heap
 		}
-		select {
-		case <-ctx.Done():
-			return
-		case <-wakeup.After(nextHeapLimit(limit + limit/4 - state - runtimeBytes())):
-		}
+		pause(ctx, nextHeapLimit(limit+limit/4-state-runtimeBytes()))
 	}
 }
 
@@ -88,7 +85,7 @@ func limitHeapForStart(ctx context.Context, limit int64) (end func()) {
 	var adjusting sync.WaitGroup
 	// The size of the data is unknown until the snapshot and the log are read. Assume 5/6 of the
 	// memory limit.
-	adjusting.Go(func() { AdjustHeapLimit(ctx, limit, func() int64 { return limit - limit/6 }) })
+	adjusting.Go(func() { AdjustHeapLimit(ctx, limit, func() int64 { return limit - limit/6 }, wakeup.Sleep) })
 	return func() {
 		cancel()
 		adjusting.Wait()
@@ -109,22 +106,29 @@ func runtimeBytes() int64 {
 	return int64(samples[0].Value.Uint64() - samples[1].Value.Uint64())
 }
 
-// minGarbage is the number of bytes that can always be allocated between two garbage collections.
-// More frequent collections would be costly, because each collection shrinks the stacks of idle
-// goroutines, which must then grow again.
-const minGarbage = 30 << 20
+// minGarbage is the number of bytes that can be allocated between two garbage collections. More
+// frequent collections would be costly, because each collection shrinks the stacks of idle
+// goroutines, which must then grow again. There is less garbage on a small machine, where it is at
+// most 1/minGarbageShare of the memory limit, and if it takes more than maxGarbageSeconds to arise.
+const (
+	minGarbage        = 16 << 20
+	minGarbageShare   = 16
+	maxGarbageSeconds = 8
+)
 
 // gcPercentFor returns the lowest GOGC value that keeps garbage collection cheap. Its arguments
 // are, in bytes:
 //   - the heap in use
 //   - the part of the heap that the collector must scan, which excludes large response buffers
 //   - the allocations of the last second
-func gcPercentFor(inUse, scanned, allocated uint64) int {
-	for _, percent := range [...]uint64{25, 50, 100, 150, 200} {
+//   - the garbage that a busy process may always have
+func gcPercentFor(inUse, scanned, allocated, allowance uint64) int {
+	allowance = min(allowance, maxGarbageSeconds*allocated)
+	for _, percent := range [...]uint64{25, 50, 100, 150, 200, 250, 300} {
 		// Accept this percentage if it allows enough garbage between two collections. The goal is
 		// one second's worth of allocations. A collection's cost grows with the scanned bytes, so
 		// the goal is clamped to 1 to 2.5 times that size.
-		if inUse*percent/100 >= max(min(allocated, scanned*5/2), scanned, minGarbage) {
+		if inUse*percent/100 >= max(min(allocated, scanned*5/2), scanned, allowance) {
 			return int(percent)
 		}
 	}
@@ -132,7 +136,7 @@ func gcPercentFor(inUse, scanned, allocated uint64) int {
 }
 
 // adjustGCPercent updates GOGC after each garbage collection, until ctx ends.
-func adjustGCPercent(ctx context.Context) {
+func adjustGCPercent(ctx context.Context, allowance uint64) {
 	samples := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/total:bytes"}, {Name: "/gc/heap/allocs:bytes"}}
 	collected := make(chan struct{}, 1)
 	for percent, before, since := 0, uint64(0), time.Now(); ; since = time.Now() {
@@ -144,7 +148,7 @@ func adjustGCPercent(ctx context.Context) {
 		}
 		metrics.Read(samples)
 		rate := float64(samples[2].Value.Uint64()-before) / max(time.Since(since).Seconds(), 0.001)
-		if next := gcPercentFor(samples[0].Value.Uint64(), samples[1].Value.Uint64(), uint64(rate)); next != percent {
+		if next := gcPercentFor(samples[0].Value.Uint64(), samples[1].Value.Uint64(), uint64(rate), allowance); next != percent {
 			percent = next
 			debug.SetGCPercent(percent)
 		}

@@ -272,6 +272,13 @@ func (m *Monitor) Condition() kv.Condition {
 	return c
 }
 
+// HasRoom reports whether the last measurement was far from the limit, and no member is full.
+func (m *Monitor) HasRoom() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return !m.full && len(m.fullPeers) == 0 && !m.isTight()
+}
+
 // Interval returns how long to wait before the member's memory use is measured again.
 func (m *Monitor) Interval() time.Duration {
 	m.mu.Lock()

@@ -238,7 +238,7 @@ func (s *raftStorage) evict() {
 		s.bytes -= int64(entryBytes(s.cache[s.head]))
 		s.head++
 	}
-	if s.head > len(s.cache)/2 {
+	if s.head > len(s.cache)/8 { // the array keeps the evicted entries in memory
 		// Copy the remaining entries to a new array. Shifting them in place would corrupt the
 		// slices that Entries() has returned.
 		s.cache = append(make([]*raftpb.Entry, 0, 2*(len(s.cache)-s.head)), s.cache[s.head:]...)

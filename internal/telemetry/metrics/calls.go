@@ -96,31 +96,42 @@ func countsOf(list []*Method) []methodCounts {
 // CallsInProgress returns the number of running calls, including open streams. The result can be
 // too high if calls start and end while the counters are being read.
 func (m *Metrics) CallsInProgress() (n int64) {
-	methods, routes := m.counts()
-	for _, c := range append(methods, routes...) {
-		n += int64(c.startedCalls)
-		for _, ended := range c.endedCalls {
-			n -= int64(ended)
+	m.visitCounters(func(c *Method) {
+		for code := range c.ended { // first, so that no call counts as ended but not started
+			n -= int64(c.ended[code].Load())
 		}
-	}
+		n += int64(c.started.Load())
+	})
 	return n
 }
 
 // MethodStats returns the total duration and the number of failures of all finished calls
 // of these methods.
 func (m *Metrics) MethodStats(service string, methods ...string) (stats kv.CallStats) {
-	all, routes := m.counts()
-	for _, c := range append(all, routes...) {
+	m.visitCounters(func(c *Method) {
 		if c.service != service || !slices.Contains(methods, c.name) {
-			continue
+			return
 		}
 		durations := c.durations.Load()
 		stats.Took.Add(&durations)
-		for _, failed := range c.endedCalls[codes.OK+1:] {
-			stats.Failed += failed
+		for code := codes.OK + 1; code < codeCount; code++ {
+			stats.Failed += c.ended[code].Load()
 		}
-	}
+	})
 	return stats
+}
+
+// visitCounters calls visit for each method and route. Unlike counts, it allocates nothing, because
+// an idle member calls it several times per second.
+func (m *Metrics) visitCounters(visit func(*Method)) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, c := range m.methods {
+		visit(c)
+	}
+	for _, c := range m.routes {
+		visit(c)
+	}
 }
 
 var methodLabels = []string{"grpc_type", "grpc_service", "grpc_method"}
