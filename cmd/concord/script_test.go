@@ -36,7 +36,7 @@ const raceOptions = "GORACE"
 
 // TestMain makes the test binary also the program concord, which the scripts run.
 func TestMain(m *testing.M) {
-	childprocess.RunGuard()
+	childprocess.EnableGuard()
 	// With the race detector, a process waits for one second before it exits, unless
 	// this option is set. Source: go.dev/doc/articles/race_detector, "Options".
 	if err := os.Setenv(raceOptions, cmp.Or(os.Getenv(raceOptions), "atexit_sleep_ms=10")); err != nil {

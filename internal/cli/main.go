@@ -32,7 +32,7 @@ import (
 // Main runs the command in the arguments of this process, and returns its exit code. It does not
 // return if Ctrl-C has cut the command short; see [cmdutil.CutShort].
 func Main() int {
-	childprocess.RunGuard()
+	childprocess.EnableGuard()
 	cmdline.Hide()
 	if zone, err := pasttime.Local(); err == nil && zone != time.Local && zone != time.UTC { // a command that needs the zone reports the error
 		time.Local = zone

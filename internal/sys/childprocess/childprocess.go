@@ -121,7 +121,7 @@ type Status struct {
 // descendants end afterwards. Run reports each use of SIGKILL on the standard error of the program.
 //
 // Only on Linux does Run find descendants outside the process group. If this process ends first,
-// for example after kill -9, a watchdog process kills the process group; see [RunGuard].
+// for example after kill -9, a watchdog process kills the process group; see [EnableGuard].
 func Run(ctx context.Context, cmd *exec.Cmd, o Options) (Status, error) {
 	if errors.Is(cmd.Err, exec.ErrDot) {
 		cmd.Err = nil // the user's PATH contains the current directory; a shell starts the program too

@@ -25,7 +25,7 @@ import (
 // TestMain runs a program with package childprocess if the environment contains RUN_PROGRAM. Tests
 // use this to send signals to the process that calls Run.
 func TestMain(m *testing.M) {
-	childprocess.RunGuard()
+	childprocess.EnableGuard()
 	if os.Getenv("RUN_PROGRAM") == "" {
 		// The children of this process must not inherit an ignored signal, for example from nohup.
 		for _, s := range []os.Signal{syscall.SIGHUP, syscall.SIGINT} {

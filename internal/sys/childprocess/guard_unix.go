@@ -49,27 +49,24 @@ const (
 
 // guardArgs is the command line of the watchdog process; see [guard]. It avoids the word "concord",
 // so that 'pkill -f concord' spares the watchdog.
-//
-// If a test binary does not call [RunGuard], the unknown flag --guard makes it exit instead of
-// running all its tests again.
 var guardArgs = []string{"lock-guard", "--guard"}
 
-// guardAvailable is true once this program has called [RunGuard]. Only such a program can start a
-// copy of itself as a watchdog process ([guard]).
-var guardAvailable atomic.Bool
-
-// RunGuard is the entry point of the guard process. [Run] starts this executable again as a guard,
-// which kills the child process if its parent dies or is suspended.
-//
-// Call RunGuard first in main; otherwise Run starts no guard. In a guard process, it never returns.
-// In any other process, it returns at once.
-func RunGuard() {
+// [Run] starts this executable again as a guard, which kills the child process if its parent dies
+// or is suspended. The guard begins here instead of in main, because the initializers of the other
+// packages would double its memory.
+func init() {
 	if slices.Equal(os.Args, guardArgs) {
 		guardFamily()
 		os.Exit(0)
 	}
-	guardAvailable.Store(true)
 }
+
+// guardAvailable is true once this program has called [EnableGuard].
+var guardAvailable atomic.Bool
+
+// EnableGuard permits [Run] to start a guard. Only a main package can know that its executable may
+// run a second time.
+func EnableGuard() { guardAvailable.Store(true) }
 
 // startGuard starts a [guard]: a helper process that kills the child process if this process dies
 // or is suspended. It returns nil if the guard cannot start, for example because /proc is missing.

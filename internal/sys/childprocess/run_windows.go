@@ -84,9 +84,9 @@ func assign(job windows.Handle, pid int) error {
 	return os.NewSyscallError("AssignProcessToJobObject", windows.AssignProcessToJobObject(job, process))
 }
 
-// RunGuard does nothing on Windows. No watchdog process is needed, because a job object kills the
-// children when this process ends.
-func RunGuard() {}
+// EnableGuard does nothing on Windows. No watchdog process is needed, because a job object kills
+// the children when this process ends.
+func EnableGuard() {}
 
 // Raise does nothing on Windows. The calling shell receives Ctrl-C directly there, so this process
 // need not pass it on.
