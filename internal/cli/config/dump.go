@@ -6,6 +6,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
+	"os"
+	"runtime/debug"
 	"slices"
 	"strings"
 
@@ -67,6 +70,7 @@ func NewDumpCommand(std cmdutil.Streams) *cobra.Command {
 		if typed && (len(args) == 1 || !configfile.Format(env.Format).HasTypes()) {
 			return usererr.Usagef("--typed requires the format yaml, json or toml, and no DIR")
 		}
+		defer spareMember()()
 		revision := kv.Revision(rev)
 		return env.WithState(ctx, &revision, func(ctx context.Context, s *cmdutil.State) error {
 			r := cmdutil.NewPrefixReader(s, []byte(prefix), revision)
@@ -89,13 +93,31 @@ func NewDumpCommand(std cmdutil.Streams) *cobra.Command {
 	return cmd
 }
 
+// spareMember prepares this process to share the memory limit of a small member, as it does under
+// 'kubectl exec'. A file format needs several times the size of the values, because the command
+// parses its own output to verify it. If memory runs out, Linux then kills this process instead of
+// the member.
+func spareMember() (restore func()) {
+	if score, err := os.OpenFile("/proc/self/oom_score_adj", os.O_WRONLY, 0); err == nil { // only on Linux
+		_, _ = score.WriteString("1000") // any process may raise its score
+		_ = score.Close()
+	}
+	if os.Getenv("GOGC") != "" {
+		return func() {}
+	}
+	before := debug.SetGCPercent(20) // collections are cheap, because values contain no pointers
+	return func() { debug.SetGCPercent(before) }
+}
+
 // readAhead is the total number of bytes that 'concord dump' buffers before it prints. Without this
 // buffer, a slow reader of the output could delay the dump until the cluster has compacted the
 // revision that is being dumped.
 const readAhead = 16 << 20
 
 func dumpLines(ctx context.Context, std cmdutil.Streams, r *cmdutil.PrefixReader) error {
-	var lines bytes.Buffer
+	var pages net.Buffers // one growing buffer would need several times its size
+	var page bytes.Buffer
+	buffered := 0
 	for first := true; ; first = false {
 		res, err := r.Next(ctx)
 		if err != nil {
@@ -104,17 +126,21 @@ func dumpLines(ctx context.Context, std cmdutil.Streams, r *cmdutil.PrefixReader
 		if first && len(res.KVs) == 0 {
 			fmt.Fprintf(std.Err, "note: no keys start with %q\n", r.Prefix)
 		}
+		page.Reset()
 		for i := range res.KVs {
-			if err := output.PrintJSONLine(&lines, output.ToJSONKeyValue(&res.KVs[i], res.Time, true)); err != nil {
+			if err := output.PrintJSONLine(&page, output.ToJSONKeyValue(&res.KVs[i], res.Time, true)); err != nil {
 				return err
 			}
 		}
-		if len(res.KVs) > 0 && lines.Len() < readAhead {
+		pages = append(pages, bytes.Clone(page.Bytes()))
+		buffered += page.Len()
+		if len(res.KVs) > 0 && buffered < readAhead {
 			continue
 		}
-		if _, err := lines.WriteTo(std.Out); err != nil || len(res.KVs) == 0 {
+		if _, err := pages.WriteTo(std.Out); err != nil || len(res.KVs) == 0 {
 			return err
 		}
+		buffered = 0
 	}
 }
 
