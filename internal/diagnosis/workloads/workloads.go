@@ -61,6 +61,7 @@ func (e *Examiner) Examine(ctx context.Context, s kv.KV) ([]kv.Finding, error) {
 	if term := e.Cluster.Status().Term; term != e.term { // this member saw nothing while another one led
 		*e = Examiner{Leases: e.Leases, Cluster: e.Cluster, term: term}
 	}
+	s = background{KV: s}
 	services, err := service.List(ctx, s)
 	if err != nil {
 		return nil, err
