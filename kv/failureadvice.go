@@ -86,6 +86,8 @@ func repairAdvice(failed []*MemberOverview, hasMajority bool) step {
 		return step{text: "check the network interfaces, the bandwidth, the firewall and the MTU between the leader and " + m.Label()}
 	case m.Report != nil && verdict == cause.BehindLeader: // a member reports the faults of its disk itself
 		return step{text: "check the link of " + m.Label() + " for lost packets and congestion; it reports no fault of its disk"}
+	case m.Up() && len(m.PeerAddrs) == 0:
+		return step{text: "check the disk of " + m.Label()}
 	case m.Up():
 		return step{text: fmt.Sprintf("check the disk of %s, and that the other members can connect to %s", m.Label(), join(m.PeerAddrs, "or"))}
 	}

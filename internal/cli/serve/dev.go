@@ -96,7 +96,8 @@ func runDev(ctx context.Context, std cmdutil.Streams, opts devOptions) (err erro
 	dir := opts.dataDir
 	if dir == "" {
 		if dir, err = os.MkdirTemp("", "concord-dev-"); err != nil {
-			return fmt.Errorf("create a temporary data directory: %w", err)
+			err = fmt.Errorf("create a temporary data directory: %w", err)
+			return usererr.WithHint(err, "Set TMPDIR to a directory that you can write to, or pass --data-dir.")
 		}
 		defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	}
