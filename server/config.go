@@ -212,16 +212,16 @@ type HTTPConfig struct {
 // their defaults; a negative value means no limit.
 type ClientLimits struct {
 	// InFlightBytes limits the memory of the large requests in progress, for all callers together;
-	// default 512 MiB. Requests below 64 KiB do not count. A request above 256 KiB counts with
-	// twice its size, and waits until this much memory is available. If a request needs more than
-	// InFlightBytes, it waits until no other large request is in progress. Requests of 64 to 256
-	// KiB have a separate limit of the same size, above which the server rejects them.
+	// default 512 MiB. A request above 256 KiB counts with twice its size, and waits until this
+	// much memory is available. If a request needs more than InFlightBytes, it waits until no other
+	// large request is in progress. Smaller requests count towards the member's memory limit.
 	//
-	// Compressed gRPC requests above 16 KiB have a third limit of this size, and wait for it.
+	// Compressed gRPC requests above 16 KiB have a separate limit of this size, and wait for it.
 	InFlightBytes int64
 	// ArrivingBytes limits the memory of partly received messages, for all clients together;
 	// default InFlightBytes. Above the limit, the server refuses stalled requests, and then the
-	// newest ones. It closes a connection only if it cannot refuse a request by itself.
+	// newest ones of the caller that uses the most. It closes a connection only if it cannot refuse
+	// a request by itself.
 	ArrivingBytes int64
 	// Rate is the number of requests per second that one caller may make on average; default
 	// unlimited. Burst is the number of requests that it may make at once; default Rate. Above the

@@ -75,11 +75,18 @@ func awaitFrame(t *testing.T, frames *http2.Framer, kind http2.FrameType) {
 	}
 }
 
+// fullCluster is a member with a limit of 64 MiB, whose clients have only their minimum of 8 MiB.
+type fullCluster struct{ leaderCluster }
+
+func (fullCluster) Figures() kv.Stats {
+	return kv.Stats{Memory: kv.MemoryStats{Limit: 64 << 20, Full: true}}
+}
+
 // startWithBusyPool starts a server that has no memory for large requests.
 func startWithBusyPool(t *testing.T, connections int) (s *Server, send func(request string) net.Conn) {
 	t.Helper()
 	cfg := Config{Addrs: []string{"127.0.0.1:0"}, Connections: connections, Clients: ClientLimits{Connections: 1000}}
-	s, err := New(kvtest.NewModel(kv.Limits{}), leaderCluster{}, cfg)
+	s, err := New(kvtest.NewModel(kv.Limits{}), fullCluster{}, cfg)
 	must(t, err)
 	busy := s.limits.Requests.TryReserve(nil, s.limits.Requests.Size())
 	ctx, stop := context.WithCancel(context.Background())
@@ -104,21 +111,23 @@ func putHeader(size int) string {
 	return fmt.Sprintf("PUT /v1/keys/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n", size)
 }
 
-func TestNewestWaitingUploadIsRefused(t *testing.T) {
+// Each waiting upload keeps its connection, so a crowd of them could fill the memory of clients.
+func TestUploadAboveItsShareIsRefused(t *testing.T) {
 	t.Parallel()
-	s, send := startWithBusyPool(t, 8)
-	for range 4 {
+	s, send := startWithBusyPool(t, 1000)
+	const uploads = 110 // they need more than 7/8 of the 8 MiB
+	for range uploads {
 		send(putHeader(300_000))
 	}
-	poll.Until(t, "let the uploads wait", func() bool { return s.limits.Requests.Waiting() == 4 })
+	poll.Until(t, "count the uploads", func() bool { return s.limits.Usage().ConnectionBytes >= uploads*(68<<10) })
 	upload := putHeader(1<<20) + strings.Repeat("a", 1<<20)
 	responses := bufio.NewReader(send(upload + upload))
 	for range 2 { // the connection stays open
 		resp, err := http.ReadResponse(responses, nil)
 		must(t, err)
 		must(t, resp.Body.Close())
-		if waiting := s.limits.Requests.Waiting(); resp.StatusCode != http.StatusTooManyRequests || waiting != 4 {
-			t.Errorf("got %s and %d waiting uploads, want 429 and 4", resp.Status, waiting)
+		if waiting := s.limits.Requests.Waiting(); resp.StatusCode != http.StatusTooManyRequests || waiting < uploads*3/4 {
+			t.Errorf("got %s and %d waiting uploads, want 429 and most of %d", resp.Status, waiting, uploads)
 		}
 	}
 }

@@ -5,7 +5,6 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/etcdapi"
 	"github.com/concord-kv/concord/internal/server/conn"
-	"github.com/concord-kv/concord/internal/server/limits"
 	"github.com/concord-kv/concord/internal/telemetry/metrics"
 	"github.com/concord-kv/concord/kv"
 )
@@ -52,14 +51,8 @@ func (s *Server) serverStats() kv.ServerStats {
 		}
 	}
 	return kv.ServerStats{
-		ReservedBytes: s.reservedBytes(),
+		ReservedBytes: s.limits.ReservedBytes(),
 		Connections:   s.limits.Usage().Connections, Under: s.metrics.CallsInProgress(),
 		Reads: reads, Writes: writes,
 	}
-}
-
-func (s *Server) reservedBytes() int64 {
-	l := s.limits
-	pools := l.Results.Used() + l.Requests.Used() + l.Decompressed.Used()
-	return pools + l.Usage().IncompleteBytes + limits.RequestCopies*s.gate.InFlightBytes()
 }

@@ -70,8 +70,12 @@ type poolClient struct {
 
 // startPools starts a server with 4 MiB for each kind of large requests.
 func startPools(t *testing.T, memoryLimit int64) poolClient {
+	return startPoolsOf(t, withMemory(0, memoryLimit))
+}
+
+func startPoolsOf(t *testing.T, member *statsCluster) poolClient {
 	store := &holdingStore{Store: kvtest.NewModel(kv.Limits{})}
-	addrs, _ := start(t, store, withMemory(0, memoryLimit), server.Config{Clients: server.ClientLimits{InFlightBytes: 4 << 20}})
+	addrs, _ := start(t, store, member, server.Config{Clients: server.ClientLimits{InFlightBytes: 4 << 20}})
 	conn := dial(t, addrs[0].String(), insecure.NewCredentials())
 	return poolClient{browser: newBrowser(t, addrs[0].String()), addr: addrs[0], conn: conn, calls: pb.NewKVClient(conn), store: store}
 }
@@ -91,8 +95,6 @@ func (c poolClient) send(kind, key string, size int) (err error) {
 		_, err = c.calls.Put(ctx, putOfSize(key, size))
 	case "gzip":
 		_, err = c.calls.Put(ctx, putOfSize(key, size), grpc.UseCompressor("gzip"))
-	case "data": // the size is that of key and value
-		_, err = c.calls.Put(ctx, &pb.PutRequest{Key: []byte(key), Value: make([]byte, size-len(key))})
 	case "result":
 		put := &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(key), Value: fmt.Append(nil, size)}}
 		_, err = c.calls.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{{Request: put}}})
@@ -142,7 +144,6 @@ func (c poolClient) outcome(kind, key string, size int) string {
 }
 
 func TestNumbersOfPools(t *testing.T) {
-	const refused = "too many requests"
 	for _, c := range []struct {
 		name            string
 		heldKind        string
@@ -156,8 +157,6 @@ func TestNumbersOfPools(t *testing.T) {
 		{"gRPC above the pool runs alone", "gRPC", 1, 3 << 20, "gRPC", 256 << 10, 256<<10 + 1, "waits"},
 		{"HTTP above the pool runs alone", "HTTP", 1, 2 << 20, "HTTP", 256 << 10, 256<<10 + 1, "waits"},
 		{"an unknown length runs alone", "chunked", 1, 800 << 10, "gRPC", 256 << 10, 256<<10 + 1, "waits"},
-		{"pool of medium requests", "data", 31, 128 << 10, "data", 128 << 10, 128<<10 + 1, refused},
-		{"smallest medium request", "data", 32, 128 << 10, "data", 64<<10 - 1, 64 << 10, refused},
 		{"pool of gzip", "gzip", 1, 1 << 20, "gzip", 960 << 10, 1 << 20, "waits"},
 		{"gzip above the pool runs alone", "gzip", 1, 3 << 20, "gzip", 16 << 10, 16<<10 + 1, "waits"},
 		{"results count twice", "result", 1, 128 << 20, "result", 128 << 20, 128<<20 + 1, "waits"},

@@ -148,7 +148,7 @@ func New(store kv.Store, cluster kv.Cluster, cfg Config) (_ *Server, err error) 
 	}, s.listeners[0].Addr())
 	s.oidc = newOIDC(m, cfg)
 	s.gate = gate.New(store, gate.Config{
-		Cluster: cluster, Capabilities: m.Caps, Limits: cfg.Limits, InFlightBytes: cfg.Clients.InFlightBytes, Quota: cfg.Etcd.Quota,
+		Cluster: cluster, Capabilities: m.Caps, Limits: cfg.Limits, Quota: cfg.Etcd.Quota,
 		Tokens: tokens, AuthRequired: cfg.Auth.Required, CallerLimits: s.limits, OIDC: s.oidc,
 	})
 	s.metrics = s.newMetrics()

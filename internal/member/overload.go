@@ -8,6 +8,7 @@ import (
 	"runtime"
 	"slices"
 
+	"github.com/concord-kv/concord/internal/sys/resources"
 	"github.com/concord-kv/concord/internal/sys/workqueue"
 	"github.com/concord-kv/concord/kv"
 )
@@ -24,11 +25,8 @@ const (
 	// A read is long if it visits more than shortRead keys.
 	shortRead = 256
 
-	// The writes on their way through the log may have 1/writeShare of the memory limit, within
-	// these bounds in bytes. Each counts with writeOverhead more than its size.
-	writeShare                   = 64
-	minWriteBytes, maxWriteBytes = 4 << 20, 32 << 20
-	writeOverhead                = 1 << 10
+	// A write counts with writeOverhead bytes more than its size; see [resources.Budget.Writes].
+	writeOverhead = 1 << 10
 )
 
 type clientQueues struct{ barrier, longReads, writes *workqueue.Queue }
@@ -37,7 +35,7 @@ type clientQueues struct{ barrier, longReads, writes *workqueue.Queue }
 func newClientQueues(memoryLimit int64) clientQueues {
 	writeBytes := int64(math.MaxInt64)
 	if memoryLimit > 0 {
-		writeBytes = min(max(memoryLimit/writeShare, minWriteBytes), maxWriteBytes)
+		writeBytes = resources.Budget(memoryLimit).Writes()
 	}
 	return clientQueues{
 		barrier:   workqueue.New(longReadsAtBarrier),

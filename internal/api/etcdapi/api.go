@@ -3,7 +3,6 @@ package etcdapi
 import (
 	"context"
 	"log/slog"
-	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -79,10 +78,6 @@ func (o Options) withDefaults() Options {
 
 // API implements etcd's gRPC services for one member. All methods are safe for concurrent use.
 type API struct {
-	// largeReads is a semaphore that limits how many large range responses are built at the same
-	// time. The limit leaves half of the CPU cores for small requests.
-	largeReads chan struct{}
-
 	// Set by New, then read only.
 	store        waitingStore // adds the caller to each call
 	gate         *gate.Gate
@@ -113,8 +108,7 @@ type API struct {
 func New(g *gate.Gate, o Options) *API {
 	cfg := g.Config()
 	a := &API{
-		largeReads: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)),
-		gate:       g, stopped: g.Stopping(), opts: o.withDefaults(),
+		gate: g, stopped: g.Stopping(), opts: o.withDefaults(),
 		cluster: cfg.Cluster, caps: cfg.Capabilities, identity: cfg.Capabilities.Identity, limits: cfg.Limits, callerLimits: cfg.CallerLimits,
 	}
 	a.store = waitingStore{Store: g.Store(CredentialsOf), api: a, policy: likeEtcd}

@@ -28,11 +28,9 @@ const sizeSlack = 64
 // reservation for the result. They are in one struct so that a request needs only one allocation
 // for them.
 type rangeReply struct {
-	turns   chan struct{} // API.largeReads
-	hasTurn bool
-	resp    pb.RangeResponse
-	header  pb.ResponseHeader
-	memory  gate.ResultMemory
+	resp   pb.RangeResponse
+	header pb.ResponseHeader
+	memory gate.ResultMemory
 }
 
 // Range returns keys.
@@ -52,16 +50,17 @@ func (s *kvServer) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResp
 	}
 	q := toRange(r, x.GetWanted())
 	q.Level = readLevel(q, x)
-	reply := &rangeReply{memory: s.resultMemory(ctx), turns: s.largeReads}
-	defer reply.endTurn()
-	res, err := reply.read(ctx, s.storeFor(x.GetWanted()), q)
+	reply := &rangeReply{memory: s.resultMemory(ctx)}
+	store := s.storeFor(x.GetWanted())
+	q.Reserve = reply.memory.Reserve
+	res, err := gate.Read(&reply.memory, func() (kv.RangeResult, error) { return store.Range(ctx, q) })
 	if err != nil {
-		return nil, err
+		return nil, toStatus(err)
 	}
 	finishRange(r, &res, x.GetWanted())
 	resp := &reply.resp
 	resp.More, resp.Count = res.More, res.Count
-	if reply.hasTurn && len(res.KVs) >= manyKeys {
+	if reply.memory.Reserved() >= largeResult && len(res.KVs) >= manyKeys {
 		resp.ProtoReflect().SetUnknown(encodeKVs(res.KVs, x.GetWanted()))
 	} else {
 		resp.Kvs = fromKVs(res.KVs, x.GetWanted())
@@ -99,10 +98,6 @@ func (s *kvServer) Put(ctx context.Context, r *pb.PutRequest) (*pb.PutResponse, 
 	if int64(n)+sizeSlack > s.limits.RequestBytes && int64(proto.Size(r)) > s.limits.RequestBytes {
 		return nil, tooLarge(proto.Size(r), s.limits.RequestBytes)
 	}
-	if err := s.gate.BeginWrite(n); err != nil {
-		return nil, toStatus(err)
-	}
-	defer s.gate.EndWrite(n)
 	t := kv.Txn{Success: make([]kv.Op, 1), ID: id}
 	setPut(&t.Success[0], r, x)
 	res, err := s.storeFor(x.GetWanted()).forSize(n).Txn(ctx, t)
@@ -155,10 +150,6 @@ func (s *kvServer) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, 
 	if int64(n) > s.limits.RequestBytes {
 		return nil, tooLarge(n, s.limits.RequestBytes)
 	}
-	if err := s.gate.BeginWrite(n); err != nil {
-		return nil, toStatus(err)
-	}
-	defer s.gate.EndWrite(n)
 
 	t, err := toTxn(r, x.GetWanted())
 	if err != nil {

@@ -24,9 +24,6 @@ type Config struct {
 	// Limits contains the request limits: Ops is etcd's max-txn-ops, RequestBytes is
 	// max-request-bytes. The defaults are those of [kv.Limits].
 	Limits kv.Limits
-	// InFlightBytes limits the total size of the medium-sized requests (64 to 256 KiB each) that
-	// run at the same time; default 512 MiB. Further requests are rejected with [kv.ErrOverloaded].
-	InFlightBytes int64
 	// NoLeader is how long the member may be without a leader before it ends the client streams
 	// that require one. The default is 3 s, as in etcd.
 	NoLeader time.Duration
@@ -59,7 +56,6 @@ type Gate struct {
 	identified, renewing kv.Store
 
 	// Safe for concurrent use.
-	inFlight    byteLimit
 	leader      monitor
 	progress    monitor
 	dismissible dismissible
@@ -68,7 +64,6 @@ type Gate struct {
 // New returns the gate to a store.
 func New(store kv.Store, cfg Config) *Gate {
 	cfg.Limits = cfg.Limits.WithDefaults()
-	cfg.InFlightBytes = cmp.Or(cfg.InFlightBytes, 512<<20)
 	cfg.NoLeader = cmp.Or(cfg.NoLeader, 3*time.Second)
 	if cfg.CallerLimits == nil {
 		cfg.CallerLimits = NoLimits{}
@@ -81,7 +76,6 @@ func New(store kv.Store, cfg Config) *Gate {
 		g.feeder = watchFeeder{store}
 	}
 	g.stopped, g.stop = context.WithCancel(context.Background())
-	g.inFlight.max = cfg.InFlightBytes
 	g.leader = monitor{cause: kv.ErrNoLeader, grace: cfg.NoLeader, interval: cfg.NoLeader / 10, holds: func() bool {
 		s := cfg.Cluster.Status()
 		return s.Leader != 0 && !s.Blocked

@@ -79,14 +79,9 @@ func callWithMemory[R any](s *RequestStore, call func() (R, error)) (R, error) {
 // Txn implements [kv.KV]. The memory for the result is reserved until the next call or until
 // Release.
 func (s *RequestStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
-	size, err := s.gate.cfg.Limits.CheckTxn(&t)
-	if err != nil {
+	if _, err := s.gate.cfg.Limits.CheckTxn(&t); err != nil {
 		return kv.TxnResult{}, err
 	}
-	if err := s.gate.BeginWrite(int(size)); err != nil {
-		return kv.TxnResult{}, err
-	}
-	defer s.gate.EndWrite(int(size))
 	t.Reserve = s.reserveResult
 	return callWithMemory(s, func() (kv.TxnResult, error) { return s.Store.Txn(ctx, t) })
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/input/flagvalue"
 	"github.com/concord-kv/concord/internal/input/usererr"
+	"github.com/concord-kv/concord/internal/sys/resources"
 	"github.com/concord-kv/concord/server"
 )
 
@@ -104,10 +105,6 @@ func (l *Limits) checkMemory(root fs.FS) error {
 	return nil
 }
 
-// Large requests (64 KiB or more) that are in progress may together use at most 1/inFlightShare of
-// the memory limit.
-const inFlightShare = 4
-
 // Options returns the options for concord.Open.
 func (l *Limits) Options() []concord.Option {
 	return []concord.Option{concord.MemoryLimit(l.memory)}
@@ -121,6 +118,6 @@ func (l *Limits) Apply(cfg *server.Config) {
 		Connections: l.PerAddress, SlowReader: l.SlowReader,
 	}
 	if l.memory > 0 {
-		cfg.Clients.InFlightBytes = min(512<<20, l.memory/inFlightShare)
+		cfg.Clients.InFlightBytes = resources.Budget(l.memory).LargeRequests()
 	}
 }

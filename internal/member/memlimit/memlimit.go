@@ -27,29 +27,8 @@ import (
 // Min is the smallest valid memory limit, in bytes. A member without data uses about 20 MiB.
 const Min = 64 << 20
 
-// These constants are divisors of the memory limit: 8 means one eighth of the limit.
-const (
-	// 1/reserveShare of the memory limit is kept free for two uses: objects that Go's garbage
-	// collector has not freed yet, and accepted writes that are not applied yet.
-	reserveShare = 8
-	// A member that has run out of memory resumes accepting writes when its memory use drops to
-	// [Monitor.Usable] minus 1/resumeShare of the memory limit.
-	resumeShare = 16
-	// When memory is tight, old revisions may use at most 1/tightHistory of the memory limit. This
-	// leaves room for client connections in advance, because a compaction on demand would free
-	// memory too slowly.
-	tightHistory = 16
-	// Before a member decides that its memory is full, it collects garbage. During that collection,
-	// its memory use may exceed [Monitor.Usable] by 1/collectShare of the memory limit.
-	collectShare = 32
-	// checkShare sets how often [Monitor.Admit] measures the size of the stored data: once per
-	// (memory limit / checkShare) written bytes.
-	checkShare = 256
-	// A member that is out of memory compacts all old revisions, but only if that frees enough. The
-	// threshold is max(memory limit / fullHistory, minHistory) bytes.
-	fullHistory = 256
-	minHistory  = 1 << 20
-)
+// minHistory is the smallest size of old revisions for which a full member compacts, in bytes.
+const minHistory = 1 << 20
 
 const (
 	// maxFillRate is the assumed maximum speed at which client writes increase the memory use, in
@@ -118,7 +97,7 @@ func freeMemory() {
 }
 
 // Usable returns the memory use, in bytes, at which writes are rejected.
-func (m *Monitor) Usable() int64 { return m.limit - m.limit/reserveShare }
+func (m *Monitor) Usable() int64 { return m.shares().Full() }
 
 // Measure measures the memory use. It reports whether this member has reached its memory limit, and
 // whether that has changed. Only one goroutine may call Measure.
@@ -147,7 +126,7 @@ func (m *Monitor) Measure(now time.Time) (full, changed bool) {
 		if !wasFull {
 			m.fullState = m.state()
 		}
-		m.maxState = m.state() + max(0, m.Usable()-m.used) + m.limit/collectShare
+		m.maxState = m.state() + max(0, m.Usable()-m.used) + m.shares().Collecting()
 		m.rejected = false
 		m.borrowed = 0
 		changed = m.full != wasFull
@@ -158,7 +137,7 @@ func (m *Monitor) Measure(now time.Time) (full, changed bool) {
 
 // resumeLevel returns the memory use, in bytes, at which a member that has reached its memory limit
 // accepts writes again.
-func (m *Monitor) resumeLevel() int64 { return m.Usable() - m.limit/resumeShare }
+func (m *Monitor) resumeLevel() int64 { return m.shares().Room() }
 
 // readUse updates used and other. mu must be held.
 func (m *Monitor) readUse() {
@@ -171,7 +150,7 @@ func (m *Monitor) readUse() {
 func (m *Monitor) collectGarbage() {
 	done := make(chan struct{})
 	m.collecting = done
-	m.allowance = min(m.limit/collectShare, m.maxState-m.state())
+	m.allowance = min(m.shares().Collecting(), m.maxState-m.state())
 	m.free.Store(min(m.free.Load(), 0)) // so that Admit counts the writes
 	m.mu.Unlock()
 	m.collect()
@@ -237,7 +216,7 @@ func (m *Monitor) ForReplica() replica.Memory {
 		return replica.Memory{Size: m.state()}
 	}
 	size := m.state()
-	margin := m.limit / resumeShare
+	margin := m.shares().Margin()
 	capacity := m.Usable() - m.other
 	return replica.Memory{
 		Size: size, Limit: m.limit, Full: m.full, Scarce: m.full || size > capacity-margin,
@@ -250,7 +229,7 @@ func (m *Monitor) ForReplica() replica.Memory {
 func (m *Monitor) FitsOthers(size int64) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return size <= m.limit/resumeShare && len(m.fullPeers) == 0
+	return size <= m.shares().Margin() && len(m.fullPeers) == 0
 }
 
 // Condition returns the health condition "memory".
@@ -297,12 +276,12 @@ func (m *Monitor) MaxHistory(configured, current int64) int64 {
 		for _, peer := range m.fullPeers {
 			limit = min(limit, peer.limit)
 		}
-		if current > max(limit/fullHistory, minHistory) {
+		if current > max(resources.Budget(limit).FullHistory(), minHistory) {
 			// Writes are being rejected for lack of memory, so compact all old revisions.
 			return 0
 		}
 	case m.limit > 0 && m.isTight():
-		return min(configured, m.limit/tightHistory)
+		return min(configured, m.shares().TightHistory())
 	}
 	return configured
 }
@@ -310,12 +289,12 @@ func (m *Monitor) MaxHistory(configured, current int64) int64 {
 // isTight reports whether memory is scarce: the used memory plus the budget for client connections
 // reaches [Monitor.resumeLevel]. mu must be held.
 func (m *Monitor) isTight() bool {
-	return m.used+m.limit/resources.ClientMemoryDivisor >= m.resumeLevel()
+	return m.used+m.shares().MinClients() >= m.resumeLevel()
 }
 
 // MinHistory returns how many bytes of old revisions the member still keeps when it is low on
 // memory.
-func (m *Monitor) MinHistory() int64 { return m.limit / tightHistory }
+func (m *Monitor) MinHistory() int64 { return m.shares().TightHistory() }
 
 // Admit returns an error that wraps [kv.ErrNoMemory] if a write of size bytes does not fit. Admit
 // may wait for the end of a garbage collection. If ctx ends first, Admit returns ctx's error.
@@ -328,7 +307,7 @@ func (m *Monitor) admit(ctx context.Context, size int64, upload bool) error {
 			return nil
 		}
 		unchecked := m.unchecked.Add(size)
-		if unchecked < m.limit/checkShare {
+		if unchecked < m.shares().Unchecked() {
 			return nil
 		}
 	}
@@ -364,7 +343,7 @@ func (m *Monitor) tryAdmit(size int64, upload bool) (collecting <-chan struct{},
 		if size >= free {
 			// Remember that even a small write was rejected. The next call of Measure takes this as
 			// a sign that the member is out of memory.
-			if size <= m.limit/resumeShare && !upload {
+			if size <= m.shares().Margin() && !upload {
 				m.rejected = true
 			}
 			return nil, outOfMemory("a write of %d bytes exceeds the %d bytes that are free below the memory limit", size, max(0, free))
@@ -375,7 +354,7 @@ func (m *Monitor) tryAdmit(size int64, upload bool) (collecting <-chan struct{},
 }
 
 // Borrow reports whether a write that [Monitor.Admit] has rejected may use the memory that is
-// normally kept free (see reserveShare). Up to half of that memory can be borrowed.
+// normally kept free (the budget's Reserve). Up to half of that memory can be borrowed.
 //
 // Use Borrow for writes that help to free memory. For example, a queue worker must mark a job as
 // taken before it can delete the job.
@@ -395,8 +374,8 @@ func (m *Monitor) Borrow(size int64) bool {
 func (m *Monitor) FitsState(size int64) bool { return m.limit == 0 || m.state()+size < m.ceiling() }
 
 // ceiling returns the memory use, in bytes, up to which [Monitor.Borrow] and [Monitor.FitsState]
-// accept writes. It is 15/16 of the memory limit; see reserveShare.
-func (m *Monitor) ceiling() int64 { return m.limit - m.limit/reserveShare/2 }
+// accept writes. It is 15/16 of the memory limit.
+func (m *Monitor) ceiling() int64 { return m.shares().Ceiling() }
 
 func outOfMemory(format string, args ...any) error {
 	return kv.WithNextStep(kv.Errorf(kv.ResourceExhausted, "%s: %w", fmt.Sprintf(format, args...), kv.ErrNoMemory),
@@ -434,3 +413,5 @@ func (m *Monitor) Fits(size, reclaimable int64) bool {
 
 // EndUpload releases the memory that BeginUpload has reserved.
 func (m *Monitor) EndUpload(size int64) { m.uploading.Add(-size) }
+
+func (m *Monitor) shares() resources.Budget { return resources.Budget(m.limit) }

@@ -20,9 +20,6 @@ const (
 	// at 4 MB/s. Writes beyond the burst must wait. A write that would wait longer than maxPaceWait
 	// is rejected.
 	paceBurst, maxPaceWait = 250 * time.Millisecond, 2 * time.Second
-	// While old revisions wait to be freed, [Monitor.Pace] holds back up to 1/paceReserveShare of
-	// the memory limit for other clients.
-	paceReserveShare = 16
 )
 
 // paces limits the write rate of each key prefix that has a quota.
@@ -48,10 +45,10 @@ func (m *Monitor) Pace(ctx context.Context, prefix string, size int64, shrinks f
 	}
 	// Hold back memory for other clients. Compaction cannot free old revisions while a backup, a
 	// snapshot or the journal reads them.
-	free -= min(m.paces.reclaimable.Load(), m.limit/paceReserveShare)
+	free -= min(m.paces.reclaimable.Load(), m.shares().PaceReserve())
 	// The permitted write rate is the free memory divided by paceTime. Compute how long this write
 	// takes at that rate.
-	available := max(free, m.limit/fullHistory, size)
+	available := max(free, m.shares().FullHistory(), size)
 	cost := time.Duration(float64(paceTime) * float64(size) / float64(available))
 	wait := m.paces.reserve(prefix, cost)
 	if wait <= 0 {

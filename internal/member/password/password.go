@@ -16,6 +16,7 @@ import (
 	"golang.org/x/crypto/argon2"
 	"golang.org/x/crypto/bcrypt"
 
+	"github.com/concord-kv/concord/internal/sys/resources"
 	"github.com/concord-kv/concord/internal/sys/workqueue"
 	"github.com/concord-kv/concord/kv"
 )
@@ -42,9 +43,6 @@ const (
 // useless: 1000 hashes take about half a minute on one CPU, and clients time out before that.
 const maxPending = 1000
 
-// memoryShare limits the hashes in progress to 1/memoryShare of the member's memory limit.
-const memoryShare = 8
-
 // Hasher computes hashes. It limits the number of concurrent computations, because each one needs
 // 19 MiB of memory and 30 ms of CPU time.
 type Hasher struct {
@@ -59,7 +57,7 @@ type Hasher struct {
 func NewHasher(memoryLimit int64) *Hasher {
 	slots := int64(runtime.GOMAXPROCS(0) / 2)
 	if memoryLimit > 0 {
-		slots = min(slots, memoryLimit/memoryShare/(argonMemory<<10))
+		slots = min(slots, resources.Budget(memoryLimit).Hashes()/(argonMemory<<10))
 	}
 	return newHasher(max(1, slots))
 }

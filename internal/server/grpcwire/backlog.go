@@ -8,9 +8,9 @@ import (
 // gRPC starts a goroutine for each call that it reads, and reads faster than a busy member runs
 // these goroutines. Thousands of them would delay Raft, and use up the memory of clients before
 // their handlers could refuse them. So the server pauses the reading of a connection that has a
-// backlog: calls whose handlers have not started. That includes calls that the limit for key calls
-// has refused, until their status is sent. Admitted calls that wait for a queue or for a slow link
-// are no part of it, so they delay no other call.
+// backlog: calls whose handlers have not started. That includes calls that were refused for lack of
+// memory, until their status is sent. Admitted calls that wait for a queue or for a slow link are
+// no part of it, so they delay no other call.
 
 const (
 	// maxBacklog is the number of calls at which the reading pauses.
@@ -78,11 +78,11 @@ func (i *Parser) hasBacklog() bool {
 	return i.backlog.count >= maxBacklog && !i.closed && i.internals.countsQueues()
 }
 
-// handlerStarted removes the call of a stream from the backlog.
-func (i *Parser) handlerStarted(stream uint32) {
+// setBacklog adds the call of a stream to the backlog, or removes it.
+func (i *Parser) setBacklog(stream uint32, isBacklog bool) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if c := i.calls[stream]; c != nil {
-		i.backlog.set(c, false)
+		i.backlog.set(c, isBacklog)
 	}
 }

@@ -25,10 +25,10 @@ func TestBacklogPausesTheReader(t *testing.T) {
 	}{
 		"few calls":        {maxBacklog - 1, func(*Parser) {}, 0},
 		"no progress":      {maxBacklog, func(*Parser) {}, maxReadPause},
-		"a handler starts": {maxBacklog, func(p *Parser) { p.handlerStarted(1) }, delay},
+		"a handler starts": {maxBacklog, func(p *Parser) { p.setBacklog(1, false) }, delay},
 		"a status is sent": {maxBacklog, sendStatus, delay},
 		"closed":           {maxBacklog, (*Parser).Close, delay},
-		"too few start":    {maxBacklog + 1, func(p *Parser) { p.handlerStarted(1) }, maxReadPause},
+		"too few start":    {maxBacklog + 1, func(p *Parser) { p.setBacklog(1, false) }, maxReadPause},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var wire bytes.Buffer

@@ -70,7 +70,7 @@ func (i *Parser) awaitEnd(ctx context.Context, stream uint32) bool {
 	if c == nil {
 		return false
 	}
-	i.setResponded(c, !i.closed)
+	c.responded = true
 	if !c.complete {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, endGrace)
@@ -85,18 +85,6 @@ func (i *Parser) awaitEnd(ctx context.Context, stream uint32) bool {
 		}
 	}
 	return false
-}
-
-// setResponded records whether the response of c waits in gRPC. The caller holds i.mu.
-func (i *Parser) setResponded(c *pendingCall, responded bool) {
-	switch {
-	case responded == c.responded:
-	case responded:
-		i.account.AddUnsentCalls(1)
-	default:
-		i.account.AddUnsentCalls(-1)
-	}
-	c.responded = responded
 }
 
 func (m *messageCounts) isSingle() bool { return m.announced == 1 && m.arrived == 1 && m.asked == 1 }

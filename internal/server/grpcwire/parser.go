@@ -287,7 +287,6 @@ func (i *Parser) endCall(stream uint32) {
 		}
 		c.messages.wake()
 		i.backlog.set(c, false)
-		i.setResponded(c, false)
 		delete(i.calls, stream)
 		i.account.SetCalls(len(i.calls), false)
 		*c = pendingCall{}
@@ -380,7 +379,6 @@ func (i *Parser) Close() {
 	i.backlog.wakeReader()
 	for _, c := range i.calls {
 		i.discharge(c)
-		i.setResponded(c, false)
 	}
 	i.source.Release()
 }

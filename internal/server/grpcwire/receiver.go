@@ -52,18 +52,12 @@ func (r receiverRegistrar) RegisterService(desc *grpc.ServiceDesc, impl any) {
 	wrapped := grpc.ServiceDesc{ServiceName: desc.ServiceName, HandlerType: desc.HandlerType, Metadata: desc.Metadata}
 	for _, m := range desc.Methods {
 		mayHold := !limits.WaitsForOthers(desc.ServiceName, m.MethodName)
-		stream := asStream(m)
-		stream.Handler = leaveBacklog(stream.Handler)
-		if desc.ServiceName == pb.KV_ServiceDesc.ServiceName {
-			stream.Handler = r.limitKeyCalls(stream.Handler)
-		}
-		wrapped.Streams = append(wrapped.Streams, r.wrap(stream, mayHold))
+		wrapped.Streams = append(wrapped.Streams, r.wrap(desc.ServiceName, asStream(m), mayHold))
 	}
 	for _, m := range desc.Streams {
 		// Combined can wait for its client with a request in hand, and counts that request itself.
 		mayHold := desc.ServiceName == extension.KVStream && m.StreamName != path.Base(extension.CombinedMethod)
-		m.Handler = leaveBacklog(m.Handler)
-		wrapped.Streams = append(wrapped.Streams, r.wrap(m, mayHold))
+		wrapped.Streams = append(wrapped.Streams, r.wrap(desc.ServiceName, m, mayHold))
 	}
 	r.next.RegisterService(&wrapped, impl)
 }
@@ -78,43 +72,23 @@ func asStream(m grpc.MethodDesc) grpc.StreamDesc {
 	}}
 }
 
-// leaveBacklog removes a call from the backlog when it reaches handle. A call that is refused
-// earlier stays there until its status has been sent.
-func leaveBacklog(handle grpc.StreamHandler) grpc.StreamHandler {
-	return func(srv any, stream grpc.ServerStream) error {
-		if c := stream.(*call); c.parser != nil {
-			c.parser.handlerStarted(c.id)
-		}
-		return handle(srv, stream)
-	}
-}
-
-func (r *Receiver) limitKeyCalls(handle grpc.StreamHandler) grpc.StreamHandler {
-	return func(srv any, stream grpc.ServerStream) error {
-		var from *limits.Account
-		if p := parserOf(stream.Context()); p != nil {
-			from = p.account
-		}
-		if err := r.Limits.BeginKeyCall(from); err != nil {
-			return err
-		}
-		defer r.Limits.EndKeyCall()
-		return handle(srv, stream)
-	}
-}
-
-func (r *Receiver) wrap(m grpc.StreamDesc, mayHold bool) grpc.StreamDesc {
+func (r *Receiver) wrap(service string, m grpc.StreamDesc, mayHold bool) grpc.StreamDesc {
 	handle, single := m.Handler, !m.ClientStreams
-	isPutOrTxn := m.StreamName == "Put" || m.StreamName == "Txn"
-	isWrite := single && isPutOrTxn
+	isUnary := mayHold || limits.WaitsForOthers(service, m.StreamName)
+	kind := limits.KindOf(service, m.StreamName)
 	m.ClientStreams = true
 	m.Handler = func(srv any, stream grpc.ServerStream) (err error) {
-		c := &call{ServerStream: stream, receiver: r, single: single, isWrite: isWrite, sequential: mayHold, mayHold: mayHold}
+		c := &call{ServerStream: stream, receiver: r, single: single, isUnary: isUnary, kind: kind, sequential: mayHold, mayHold: mayHold}
 		if c.gzip, err = usesGzip(stream.Context()); err != nil {
 			return err
 		}
-		if p := parserOf(stream.Context()); p != nil && p.internals.countsQueues() {
+		p := parserOf(stream.Context())
+		if p != nil {
+			c.account = p.account
+		}
+		if p != nil && p.internals.countsQueues() {
 			c.parser, c.id = p, p.internals.streamID(stream.Context())
+			p.setBacklog(c.id, false)
 		}
 		err = handle(srv, c)
 		c.end()
@@ -150,11 +124,13 @@ type call struct {
 	// Set at the start, then read only.
 	grpc.ServerStream
 	receiver   *Receiver
-	parser     *Parser // nil if the sizes of messages are unknown
+	parser     *Parser         // nil if the sizes of messages are unknown
+	account    *limits.Account // nil if the connection is unknown
 	id         uint32
 	gzip       bool
 	single     bool // the method has exactly one request
-	isWrite    bool // that request is a put or a transaction
+	isUnary    bool // each request is a call with one response
+	kind       limits.CallKind
 	sequential bool // see [pendingCall]
 
 	hasRequest atomic.Bool // the handler has received that one request
@@ -177,7 +153,7 @@ func (c *call) RecvMsg(v any) error {
 	if release != nil {
 		defer c.hold(release) // not before, or the response to an earlier request could release it
 	}
-	if c.gzip || c.isWrite || arriving != nil {
+	if c.gzip || c.isUnary || arriving != nil {
 		err = c.receiveAndDecode(v, arriving)
 	} else {
 		err = c.ServerStream.RecvMsg(v)
@@ -244,7 +220,7 @@ func (c *call) receiveAndDecode(v any, arriving *limits.Source) error {
 	if c.gzip {
 		return c.decodeGzip(message, v)
 	}
-	return c.decode(message.Data, v)
+	return c.decode(message.Data, v, message.Data.Len() > StreamWindow)
 }
 
 func (c *call) decodeGzip(message *kvstream.EncodedMessage, v any) error {
@@ -253,12 +229,13 @@ func (c *call) decodeGzip(message *kvstream.EncodedMessage, v any) error {
 	defer joined.Free()
 	compressed := joined.ReadOnlyData()
 	if !isGzip(compressed) { // a client decides for each message whether it compresses it
-		return c.decode(mem.BufferSlice{joined}, v)
+		return c.decode(mem.BufferSlice{joined}, v, len(compressed) > StreamWindow)
 	}
 	size := declaredSize(compressed)
 	if size > r.MaxBytes {
 		return status.Errorf(codes.ResourceExhausted, "grpc: received message after decompression larger than max %d", r.MaxBytes)
 	}
+	isReserved := false
 	if size > limits.SmallMessage || len(compressed) > limits.SmallMessage {
 		if err := r.CheckCaller(ctx); err != nil {
 			return err
@@ -268,27 +245,32 @@ func (c *call) decodeGzip(message *kvstream.EncodedMessage, v any) error {
 			return err
 		}
 		defer c.hold(release)
+		isReserved = true
 	}
 	data, err := gunzip(compressed)
 	if err != nil {
 		return status.Errorf(codes.Internal, "grpc: failed to decompress the received message: %v", err)
 	}
-	return c.decode(mem.BufferSlice{mem.SliceBuffer(data)}, v)
+	return c.decode(mem.BufferSlice{mem.SliceBuffer(data)}, v, isReserved)
 }
 
-// decode admits a write before it decodes it. Decoding a flood of refused requests would leave no
-// CPU time for the admitted ones.
-func (c *call) decode(data mem.BufferSlice, v any) error {
-	if c.isWrite {
-		ops := 0
-		if _, isTxn := v.(*pb.TxnRequest); isTxn {
-			joined := data.MaterializeToBuffer(mem.NopBufferPool{})
-			defer joined.Free()
-			data, ops = mem.BufferSlice{joined}, kvstream.CountElements(joined.ReadOnlyData(), joined.Len())
-		}
-		if err := c.admitWrite(int64(data.Len()), ops); err != nil {
+// decode admits a call before it decodes its request. Decoding a flood of refused requests would
+// leave no CPU time for the admitted ones. isReserved is true if a pool has counted the request.
+func (c *call) decode(data mem.BufferSlice, v any, isReserved bool) error {
+	if c.isUnary && c.account != nil && !isReserved {
+		if err := c.admit(int64(data.Len())); err != nil {
 			return err
 		}
+	}
+	if _, isTxn := v.(*pb.TxnRequest); isTxn {
+		joined := data.MaterializeToBuffer(mem.NopBufferPool{})
+		defer joined.Free()
+		data = mem.BufferSlice{joined}
+		release, err := c.receiver.Limits.ReserveOps(c.Context(), kvstream.CountElements(joined.ReadOnlyData(), joined.Len()))
+		if err != nil {
+			return err
+		}
+		c.hold(release)
 	}
 	if err := c.receiver.Codec.Unmarshal(data, v); err != nil {
 		return status.Errorf(codes.Internal, "grpc: failed to unmarshal the received message: %v", err)
@@ -296,19 +278,15 @@ func (c *call) decode(data mem.BufferSlice, v any) error {
 	return nil
 }
 
-// admitWrite holds the memory for a request with size bytes and ops operations.
-func (c *call) admitWrite(size int64, ops int) error {
-	release, err := c.receiver.Limits.CountWrite(size, ops)
-	if err != nil {
-		return err
+// admit holds the memory for a request of size bytes.
+func (c *call) admit(size int64) error {
+	release, err := c.account.AdmitCall(c.Context(), c.kind, size)
+	if err == nil {
+		c.hold(release)
+	} else if c.parser != nil {
+		c.parser.setBacklog(c.id, true)
 	}
-	c.hold(release)
-	release, err = c.receiver.Limits.ReserveOps(c.Context(), ops)
-	if err != nil {
-		return err
-	}
-	c.hold(release)
-	return nil
+	return err
 }
 
 func (c *call) SendMsg(m any) error {

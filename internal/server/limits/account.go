@@ -11,6 +11,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/internal/diagnosis"
 	"github.com/concord-kv/concord/internal/diagnosis/logged"
+	"github.com/concord-kv/concord/internal/sys/workqueue"
 )
 
 // Conn is a client connection. If it also implements [syscall.Conn], Limits uses the number of its
@@ -33,8 +34,7 @@ type Account struct {
 	opened  time.Time
 	forget  func() // ends the monitoring of pendingWrite
 
-	// owner is the caller that sent the latest gRPC stream or HTTP request on this connection, or
-	// nil.
+	// owner is the caller that sent the latest call or request on this connection, or nil.
 	owner   atomic.Pointer[caller]
 	usage   connUsage
 	aborted atomic.Bool // closed because of a limit
@@ -46,8 +46,11 @@ type Account struct {
 	written atomic.Int64
 	// hasUnsent is nil, or reports whether gRPC holds responses that flow control delays.
 	hasUnsent atomic.Pointer[func() bool]
-	// unsentCalls is changed by [Account.AddUnsentCalls].
-	unsentCalls atomic.Int64
+	// keyCalls contains the running and the waiting key calls, and keyCallCount counts both.
+	keyCalls     *workqueue.Queue
+	keyCallCount atomic.Int64
+	// delayed counts the streams, watches and logins that wait for memory.
+	delayed atomic.Int64
 	// afterResponse contains functions to call after the JSON gateway has sent a response. They
 	// release the memory of this response.
 	afterResponse deferredCalls
@@ -200,7 +203,7 @@ func (c *Account) SetCalls(n int, started bool) { c.usage.setCalls(n, started) }
 
 // AddQueued counts queued messages towards the connection's memory usage. Pass their size when they
 // enter a queue, and the negative size when they leave it.
-func (c *Account) AddQueued(bytes int64) { c.table.addUsed(c, bytes) }
+func (c *Account) AddQueued(bytes int64) { c.usage.add(bytes) }
 
 // ReceivedLarge adds the given number to the count of bytes that this client has sent in large
 // requests with a reservation.
@@ -232,6 +235,6 @@ const smallHeader, headerCopies = 4 << 10, 2
 func (c *Account) countHeader(bytes int64) {
 	size := c.headerBytes.Add(bytes)
 	if change := max(size, smallHeader) - max(size-bytes, smallHeader); change != 0 {
-		c.table.addUsed(c, headerCopies*change)
+		c.usage.add(headerCopies * change)
 	}
 }

@@ -47,7 +47,7 @@ func TestWhatAProgramMayIntendIsAtMostAnInfo(t *testing.T) {
 		}, "login expired"},
 		"watches of a fleet": {func(l *Limits) {
 			for range 150 {
-				remove, _ := l.addWatch(l.named("web"), 0)
+				remove, _ := l.addWatch(t.Context(), l.named("web"))
 				remove()
 			}
 		}, ""},

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/api/gate"
-	"github.com/concord-kv/concord/internal/diagnosis"
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/kv"
 )
@@ -61,8 +60,19 @@ func (l *Limits) reject(s sender, err error) error {
 func (l *Limits) AdmitHTTP(r *http.Request, c gate.Client) (wait time.Duration, err error) {
 	s := l.identify(r.Context(), c)
 	s.class = classOfHTTP(r)
-	l.open.assign(c.Conn, s.caller)
+	l.assign(s)
 	return l.admitRequest(r.Context(), s)
+}
+
+// Attribute lets the connection of a request to the JSON gateway count for its caller. The body
+// needs memory before the gRPC method identifies the caller.
+func (l *Limits) Attribute(c gate.Client) { l.assign(l.recognize(c)) }
+
+// assign lets the connection of s count for its caller. It returns nil if it is not open.
+func (l *Limits) assign(s sender) *Account {
+	c := l.open.get(s.from.Conn)
+	l.open.assign(c, s.caller)
+	return c
 }
 
 func (l *Limits) admitRequest(ctx context.Context, s sender) (wait time.Duration, err error) {
@@ -100,23 +110,6 @@ func acquire(count *atomic.Int64, limit int64) bool {
 	return true
 }
 
-// checkMemory returns an error that wraps kind if the connection c may not use any more of the
-// memory that all clients share.
-func (l *Limits) checkMemory(c *Account, kind *kv.Error) error {
-	if l.open.admit(c) {
-		return nil
-	}
-	return l.memoryError(kind, "is nearly full, and "+c.callerName()+" is among the callers that use the most")
-}
-
-func (l *Limits) memoryError(kind *kv.Error, problem string) error {
-	budget := l.open.budget.Load()
-	l.limitReached("memory", budget)
-	message := fmt.Sprintf("the member's memory for all clients (%d MiB) %s", budget>>20, problem)
-	const next = "close watches and streams, or raise --memory-limit"
-	return diagnosis.WithPublicCause(kv.WithNextStep(&kv.Error{Code: kind.Code, Message: message, Err: kind}, next), message, next)
-}
-
 // addStream counts a new stream for the caller s. It returns an error if the caller has reached its
 // limit of streams.
 func (l *Limits) addStream(s sender) error {
@@ -135,7 +128,7 @@ func (l *Limits) OpenEvents(ctx context.Context, client gate.Client) (release fu
 	if err := l.addStream(s); err != nil {
 		return nil, err
 	}
-	remove, err := l.addWatch(s, client.Conn)
+	remove, err := l.addWatch(ctx, s)
 	if err != nil {
 		s.streams.Add(-1)
 		return nil, err
@@ -148,15 +141,16 @@ func (l *Limits) OpenEvents(ctx context.Context, client gate.Client) (release fu
 
 func (l *Limits) AddWatch(ctx context.Context, client gate.Client) (remove func(), err error) {
 	s := l.identify(ctx, client)
-	if remove, err = l.addWatch(s, client.Conn); err != nil {
+	remove, err = l.addWatch(ctx, s)
+	if err != nil && ctx.Err() == nil {
 		return nil, l.reject(s, err)
 	}
-	return remove, nil
+	return remove, err
 }
 
-func (l *Limits) addWatch(s sender, conn gate.ConnID) (remove func(), err error) {
-	c, count := l.open.assign(conn, s.caller), &s.watches
-	if err := l.checkMemory(c, kv.ErrTooManyWatches); err != nil {
+func (l *Limits) addWatch(ctx context.Context, s sender) (remove func(), err error) {
+	c, count := l.assign(s), &s.watches
+	if err := l.awaitShare(ctx, c, watchMemory, kv.ErrTooManyWatches); err != nil {
 		return nil, err
 	}
 	own, _ := l.limitsOf(s)
@@ -167,9 +161,12 @@ func (l *Limits) addWatch(s sender, conn gate.ConnID) (remove func(), err error)
 		}
 		return nil, kv.ErrTooManyWatches
 	}
-	l.open.addWatches(c, 1)
+	if c == nil {
+		return func() { count.Add(-1) }, nil
+	}
+	c.usage.add(watchMemory)
 	return func() {
 		count.Add(-1)
-		l.open.addWatches(c, -1)
+		c.usage.add(-watchMemory)
 	}, nil
 }

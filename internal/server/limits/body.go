@@ -76,11 +76,17 @@ func (l *Limits) LimitBody(w http.ResponseWriter, r *http.Request, maxBytes int6
 	releaseCopies := func() {}
 	if account != nil {
 		held.onEnd = func(size int64) error {
-			remove, err := account.reserve(requestCopiesJSON * size)
-			if err == nil {
-				releaseCopies = remove
+			copies := requestCopiesJSON * size
+			remove, err := account.charge(copies)
+			if err != nil {
+				return err
 			}
-			return err
+			l.open.transient.Add(copies)
+			releaseCopies = func() {
+				l.open.transient.Add(-copies)
+				remove()
+			}
+			return nil
 		}
 	}
 	r.Body = held

@@ -56,6 +56,7 @@ func (l *Limits) limitUnary(service string, m *grpc.MethodDesc) {
 		client := etcdapi.ClientOf(ctx)
 		s := l.identify(ctx, client)
 		s.class = class
+		l.assign(s)
 		// Wait for the rate limit before decoding the request, so that a large write holds no
 		// memory while it waits. The exception is a Range from a caller whose token has its own
 		// rate limit.
@@ -120,18 +121,30 @@ func (l *Limits) openStream(name string, serve func(grpc.ServerStream) error, st
 	if _, err := l.admitRequest(stream.Context(), s); err != nil {
 		return etcdapi.StatusOf(err)
 	}
-	err := l.checkMemory(l.open.assign(client.Conn, s.caller), kv.ErrTooManyStreams)
+	err := l.awaitStream(stream.Context(), s)
 	if err == nil {
 		err = l.addStream(s)
 	}
+	if err != nil && stream.Context().Err() == nil {
+		err = l.reject(s, err)
+	}
 	if err != nil {
-		return etcdapi.StatusOf(l.reject(s, err))
+		return etcdapi.StatusOf(err)
 	}
 	defer s.streams.Add(-1)
 	if err = l.serveStream(stream.Context(), name, serve, l.LimitQueues(stream), s); err != nil {
 		l.failedCall(stream.Context(), path.Base(name), client, err)
 	}
 	return err
+}
+
+// awaitStream applies the rule for the memory of clients to a new stream, which is already counted.
+func (l *Limits) awaitStream(ctx context.Context, s sender) error {
+	c := l.assign(s)
+	if c != nil && s.from.Interface == gate.GRPC && c.hasFewCalls() {
+		return nil
+	}
+	return l.awaitShare(ctx, c, 0, kv.ErrTooManyStreams)
 }
 
 // ServeCalls serves a gRPC stream that carries many unary calls. The stream does not count towards
@@ -141,8 +154,10 @@ func (l *Limits) openStream(name string, serve func(grpc.ServerStream) error, st
 func (l *Limits) ServeCalls(name string, stream grpc.ServerStream, serve func(requests, responses grpc.ServerStream) error) error {
 	client := etcdapi.ClientOf(stream.Context())
 	s := l.identify(stream.Context(), client)
-	if err := l.checkMemory(l.open.assign(client.Conn, s.caller), kv.ErrTooManyStreams); err != nil {
-		return etcdapi.StatusOf(l.reject(s, err))
+	// The stream does not wait, because its client can send the calls separately.
+	if c := l.assign(s); c != nil && !c.hasFewCalls() && !c.fits(0) {
+		l.limitReached("memory", l.open.budget.Load())
+		return etcdapi.StatusOf(l.reject(s, kv.ErrOverloaded))
 	}
 	if err := stream.SendHeader(nil); err != nil {
 		return err

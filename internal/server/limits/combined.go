@@ -26,18 +26,16 @@ func (m callMemory) ReserveCall(requestBytes int) int64 {
 	if m.account == nil {
 		return 0
 	}
-	// Refuse the call if the memory budget that all clients share is nearly used up. This avoids
-	// exhausting the budget, which would force the server to close connections.
-	t, bytes := m.account.table, int64(CallMemory+requestCopies*requestBytes)
-	if isScarce(t.used.Load()+bytes, t.budget.Load()) {
-		return 0
+	bytes := int64(CallMemory + requestCopies*requestBytes)
+	if !m.account.fits(bytes) {
+		return 0 // the call waits for an earlier one of its stream
 	}
-	m.account.AddQueued(bytes)
+	m.account.addTransient(bytes)
 	return bytes
 }
 
 func (m callMemory) Add(bytes int64) {
 	if m.account != nil {
-		m.account.AddQueued(bytes)
+		m.account.addTransient(bytes)
 	}
 }

@@ -2,6 +2,7 @@ package limits
 
 import (
 	"context"
+	"errors"
 	"math"
 
 	"github.com/concord-kv/concord/internal/api/etcdapi"
@@ -53,7 +54,10 @@ func (l *Limits) ReserveOps(ctx context.Context, n int) (release func(), err err
 	from := l.open.get(etcdapi.OriginOf(ctx).Conn)
 	// The reservation ends before the response is sent, so it has no holder.
 	r, err := l.elements.reserve(ctx, from, nil, int64(n)*elementBytes, (*workqueue.Queue).Enter)
-	if err != nil { // also after the end of ctx, nothing was done
+	if errors.Is(err, context.Canceled) { // the client has left, which is no overload
+		return nil, etcdapi.StatusOf(err)
+	}
+	if err != nil { // also after the deadline, nothing was done
 		return nil, etcdapi.StatusOf(kv.ErrOverloaded)
 	}
 	return func() { l.elements.Release(r) }, nil

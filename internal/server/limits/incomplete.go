@@ -1,6 +1,7 @@
 package limits
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"sync/atomic"
@@ -213,10 +214,11 @@ func (l *incompleteLimit) makeRoom() {
 // choose returns the source to end next. The caller holds l.mu. The order is:
 //   - the costliest connection, if messages that cannot be refused use most of the memory
 //   - the costliest stalled request
-//   - the newest request, whose client is not at fault
+//   - the newest request of the caller whose requests use the most, which is not at fault
 func (l *incompleteLimit) choose() (_ *Source, isAtFault bool) {
 	now := l.now()
-	var connection, stalled, newest *Source
+	var connection, stalled *Source
+	var moving []*Source
 	var ofConnections int64
 	for a := range l.sources {
 		switch size := a.size.Load(); {
@@ -226,8 +228,8 @@ func (l *incompleteLimit) choose() (_ *Source, isAtFault bool) {
 			connection = costlier(connection, a, now)
 		case a.isStalled(now):
 			stalled = costlier(stalled, a, now)
-		case newest == nil || a.since.Load() > newest.since.Load():
-			newest = a
+		default:
+			moving = append(moving, a)
 		}
 	}
 	switch {
@@ -236,7 +238,30 @@ func (l *incompleteLimit) choose() (_ *Source, isAtFault bool) {
 	case stalled != nil:
 		return stalled, true
 	}
-	return newest, false
+	return newestOfHeaviest(moving), false
+}
+
+// newestOfHeaviest returns the newest request of the caller whose requests use the most, or nil.
+func newestOfHeaviest(requests []*Source) (newest *Source) {
+	sizes := map[uint64]int64{}
+	for _, a := range requests {
+		sizes[a.callerKey()] += a.size.Load()
+	}
+	var most int64
+	for _, a := range requests {
+		size := sizes[a.callerKey()]
+		if newest == nil || cmp.Or(cmp.Compare(size, most), cmp.Compare(a.since.Load(), newest.since.Load())) > 0 {
+			newest, most = a, size
+		}
+	}
+	return newest
+}
+
+func (a *Source) callerKey() uint64 {
+	if a.account == nil {
+		return 0
+	}
+	return a.account.callerKey()
 }
 
 // costlier returns the source with the higher product of buffered bytes and age. a may be nil.

@@ -8,7 +8,6 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/etcdapi"
 	"github.com/concord-kv/concord/internal/api/gate"
-	"github.com/concord-kv/concord/kv"
 )
 
 // Some calls keep a request for any length of time: streams, and those that wait for another
@@ -45,7 +44,7 @@ func (l *Limits) countKept(ctx context.Context, decode func(any) error, refusabl
 		message, _ := request.(proto.Message)
 		switch size := int64(proto.Size(message)); {
 		case size > refusable:
-			remove, err := account.reserve(copies * size)
+			remove, err := account.charge(copies * size)
 			if err != nil {
 				return etcdapi.StatusOf(err)
 			}
@@ -66,30 +65,6 @@ const gatewayCopies = 3
 // gatewayCallMemory is what a call through the JSON gateway needs beyond its HTTP request: both
 // ends of a gRPC stream, and the goroutines between them.
 const gatewayCallMemory = 64 << 10
-
-// count adds bytes to the memory of the connection. If the clients then use too much,
-// [Limits.watchMemory] closes connections.
-func (c *Account) count(bytes int64) (remove func()) {
-	c.AddQueued(bytes)
-	return func() { c.AddQueued(-bytes) }
-}
-
-// reserve is like count, but returns [kv.ErrOverloaded] if the clients would use too much. Closing
-// connections is too slow against a crowd, because it spares new ones.
-func (c *Account) reserve(bytes int64) (remove func(), err error) {
-	t := c.table
-	budget := t.budget.Load()
-	// The last 1/16 is for new connections, and for the callers that use little.
-	leavesRoom := budget == 0 || t.used.Load()+bytes <= budget-budget/16
-	if leavesRoom || t.scarce.Load().spares(c, bytes) {
-		remove = t.addMemory(c, bytes)
-	}
-	if remove == nil {
-		c.limits.limitReached("memory", budget)
-		return nil, kv.ErrOverloaded
-	}
-	return remove, nil
-}
 
 // atEnd calls f once: when ctx ends, or when early is called.
 func atEnd(ctx context.Context, f func()) (early func()) {

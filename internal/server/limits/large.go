@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math"
 	"net/http"
 	"time"
 
@@ -62,32 +61,15 @@ func (l *Limits) reserveRequest(ctx context.Context, from *Account, size int64, 
 	return r, nil
 }
 
-// uploadShare limits the HTTP requests that wait before their body to 1/uploadShare of the possible
-// connections.
-const uploadShare = 2
-
-// reserveBeforeBody is reserveRequest for an HTTP request that holds only its connection. Without a
-// limit for such requests, the server would close connections to admit further ones.
+// reserveBeforeBody is reserveRequest for an HTTP request that holds only its connection. Above its
+// share it may not wait, or the server would have to close connections to admit further ones.
 func (l *Limits) reserveBeforeBody(ctx context.Context, from *Account, size int64) (*Reservation, error) {
-	most := max(1, l.possibleConnections()/uploadShare)
-	if !acquire(&l.waitingUploads, most) {
-		l.limitReached("waiting", most)
+	mustWait := l.Requests.Waiting() > 0
+	if mustWait && from != nil && !from.fits(0) {
+		l.limitReached("waiting", l.open.budget.Load())
 		return nil, kv.ErrOverloaded
 	}
-	defer l.waitingUploads.Add(-1)
 	return l.reserveRequest(ctx, from, size, nil)
-}
-
-// possibleConnections returns how many connections with one call each the server can keep open.
-func (l *Limits) possibleConnections() int64 {
-	most := int64(math.MaxInt64)
-	byMemory := l.open.budget.Load() / (connMemory + CallMemory)
-	for _, limit := range []int64{int64(l.opts.Connections), int64(l.open.descriptors), byMemory} {
-		if limit > 0 {
-			most = min(most, limit)
-		}
-	}
-	return most
 }
 
 func (l *Limits) reserveUnlessRefused(ctx context.Context, from *Account, size int64, arriving *Source) (*Reservation, error) {

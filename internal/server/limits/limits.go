@@ -1,6 +1,3 @@
-// Package limits limits the resources of the clients of a server: connections, request rates,
-// logins, streams, watches and memory. It also ends the connections of clients that transfer data
-// too slowly. docs/reference/limits.md lists the limits.
 package limits
 
 import (
@@ -17,6 +14,7 @@ import (
 	"github.com/concord-kv/concord/internal/diagnosis/clients"
 	"github.com/concord-kv/concord/internal/diagnosis/logged"
 	"github.com/concord-kv/concord/internal/keys/wiring"
+	"github.com/concord-kv/concord/internal/sys/resources"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/observe"
 )
@@ -89,10 +87,6 @@ type Limits struct {
 	addresses           keyedCounter
 	streamHandlers      sync.WaitGroup
 	connections         atomic.Int64
-	keyCalls            atomic.Int64 // see BeginKeyCall
-	writeMemory         atomic.Int64 // bytes; see CountWrite
-	unsentCalls         atomic.Int64 // see BeginKeyCall
-	waitingUploads      atomic.Int64 // see reserveBeforeBody
 	rejectedConnections atomic.Uint64
 }
 
@@ -118,7 +112,7 @@ func New(o Options) *Limits {
 		l.slowAfter = o.Doctor.SlowAfter()
 	}
 	if o.Stats != nil {
-		l.Results = NewPool(o.Stats.Figures().Memory.Limit / resultShare)
+		l.Results = NewPool(resources.Budget(o.Stats.Figures().Memory.Limit).Results())
 	}
 	return l
 }
@@ -153,7 +147,14 @@ type Usage struct {
 
 // Usage returns the current usage.
 func (l *Limits) Usage() Usage {
-	return Usage{Connections: l.connections.Load(), IncompleteBytes: l.incomplete.total.Load(), ConnectionBytes: l.open.used.Load()}
+	return Usage{Connections: l.connections.Load(), IncompleteBytes: l.incomplete.total.Load(), ConnectionBytes: l.open.reportedBytes()}
+}
+
+// ReservedBytes returns the memory of the requests and results in progress, which is free again
+// when their calls have ended.
+func (l *Limits) ReservedBytes() int64 {
+	pools := l.Results.Used() + l.Requests.Used() + l.Decompressed.Used()
+	return pools + l.incomplete.total.Load() + l.open.transient.Load()
 }
 
 // limitReached reports the name and the value of a reached limit to the observers.

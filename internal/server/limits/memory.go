@@ -11,11 +11,6 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-const (
-	// processMemory is the number of bytes reserved for the process itself.
-	processMemory = 48 << 20
-)
-
 // memoryCheckInterval is the normal time between two checks of the memory that clients use.
 // idleCheckInterval applies instead while there are no connections, and minCheckInterval applies
 // while clients use too much memory.
@@ -51,18 +46,23 @@ func (l *Limits) limitClientMemory() bool {
 	if memory.Limit == 0 {
 		return false
 	}
-	budget := memory.Limit / resources.ClientMemoryDivisor
+	shares := resources.Budget(memory.Limit)
+	budget := shares.MinClients()
 	if !memory.Full {
-		// Raise the clients' budget so that the total memory use can reach 13/16 of the limit. This
-		// leaves a margin below 14/16, where the member starts to reject writes.
-		budget = max(budget, memory.Limit-memory.Limit*3/16-processMemory-l.opts.Cluster.Status().MemoryBytes)
+		budget = shares.Clients(l.opts.Cluster.Status().MemoryBytes)
 	}
 	if n := l.open.limitMemory(budget); n > 0 {
-		l.limitReached("memory", budget)
-		l.log.Warn(logged.ClientMemory, "closed", n, "limit", budget)
+		l.closedForMemory(n)
 	}
-	l.Results.largest.Store(memory.Limit/singleShare + max(0, memory.Limit-memory.Used))
+	l.Results.largest.Store(shares.LargestResult(memory.Used))
 	return true
+}
+
+// closedForMemory reports that the server has closed n connections to free memory.
+func (l *Limits) closedForMemory(n int) {
+	budget := l.open.budget.Load()
+	l.limitReached("memory", budget)
+	l.log.Warn(logged.ClientMemory, "closed", n, "limit", budget)
 }
 
 func (l *Limits) memoryUsage() kv.MemoryStats {

@@ -11,10 +11,6 @@ import (
 )
 
 const (
-	// These constants limit the memory for the results of reads. All results together may use
-	// 1/resultShare of the member's memory limit. As an exception, a single result may use all free
-	// memory plus 1/singleShare of the limit.
-	resultShare, singleShare = 2, 8
 	// A result needs resultCopies times its size in memory, because the server holds both the
 	// copied keys and the encoded response. resultCopiesJSON is the factor for the JSON gateway. It
 	// is higher, because the gateway decodes the response and converts it to JSON.
@@ -93,11 +89,13 @@ func (m clientMemory) reserve(ctx context.Context, bytes int64, wait bool, next 
 }
 
 func (m clientMemory) Add(bytes int64) (remove func(), err error) {
-	remove = m.limits.open.addMemory(m.conn, bytes)
-	if remove == nil {
-		return nil, m.limits.memoryError(kv.ErrTooManyWatches, "is full")
+	if m.conn == nil {
+		return func() {}, nil
 	}
-	return remove, nil
+	if !m.conn.fits(bytes) {
+		return nil, m.limits.shortage(m.conn, kv.ErrTooManyWatches)
+	}
+	return m.conn.count(bytes), nil
 }
 
 // AfterDelivery implements [gate.StreamMemory]. For a call from the JSON gateway, it delays f

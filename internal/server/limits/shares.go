@@ -3,19 +3,7 @@ package limits
 import (
 	"slices"
 	"time"
-
-	"github.com/concord-kv/concord/internal/api/gate"
 )
-
-// assign records owner as the caller that uses the connection id, and returns the account of this
-// connection. It returns nil if the connection is not open.
-func (t *connTable) assign(id gate.ConnID, owner *caller) *Account {
-	c := t.get(id)
-	if c != nil {
-		c.owner.Store(owner)
-	}
-	return c
-}
 
 func (c *Account) callerKey() uint64 {
 	if owner := c.owner.Load(); owner != nil {
@@ -52,7 +40,7 @@ func (t *connTable) sum() (shares callerShares, total, idle int64) {
 		if c.aborted.Load() {
 			continue
 		}
-		n, key := c.usage.bytes(), c.callerKey()
+		n, key := c.usage.bytes.Load(), c.callerKey()
 		total += n
 		if c.usage.calls.Load() == 0 {
 			idle += n
@@ -69,19 +57,6 @@ func (t *connTable) sum() (shares callerShares, total, idle int64) {
 		}
 	}
 	return shares, total, idle
-}
-
-// total returns the memory use of all connections, in bytes. Unlike [connTable.sum], it does not
-// allocate.
-func (t *connTable) total() (bytes int64) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for _, c := range t.open {
-		if !c.aborted.Load() {
-			bytes += c.usage.bytes()
-		}
-	}
-	return bytes
 }
 
 // heaviest returns the entry of the caller whose connections use the most memory. If no caller uses
@@ -161,56 +136,4 @@ func (t *connTable) reportShed(s *callerShare, cause string, closed int) int {
 		t.onShed(s, cause, closed)
 	}
 	return closed
-}
-
-// scarcity lists the clients that use the most memory during a memory shortage. connTable.admit
-// restricts the new streams and watches of these clients. A scarcity is immutable.
-type scarcity struct {
-	// A client counts as a heavy user if it uses at least threshold bytes of memory. This is half
-	// of what the largest client uses.
-	threshold int64
-	// heavy lists the callers that use at least scarcity.threshold bytes of memory in total. It
-	// maps each of them to the memory use of its largest connection.
-	heavy map[uint64]int64
-}
-
-// newScarcity returns the callers to restrict while memory is scarce: those that use at least half
-// as much memory as the heaviest caller. It returns nil if no calls are in progress.
-func newScarcity(shares callerShares, heaviest *callerShare) *scarcity {
-	if len(shares) == 0 {
-		return nil
-	}
-	s := &scarcity{threshold: heaviest.bytes / 2, heavy: map[uint64]int64{}}
-	for key, share := range shares {
-		if share.bytes >= s.threshold {
-			s.heavy[key] = share.largestBytes
-		}
-	}
-	return s
-}
-
-// spares reports whether c uses little of the scarce memory, even with more bytes. s is nil if
-// there is no shortage; the result is then false.
-func (s *scarcity) spares(c *Account, more int64) bool {
-	return s != nil && s.heavy[c.callerKey()] == 0 && c.usage.bytes()+more < s.threshold
-}
-
-// admit reports whether a connection may open another stream or watch. During a memory shortage,
-// the connections that use the most memory may not.
-func (t *connTable) admit(c *Account) bool {
-	if c == nil {
-		return true
-	}
-	if s := t.scarce.Load(); s != nil {
-		if largest, heavy := s.heavy[c.callerKey()]; heavy {
-			// Admit new streams on the client's smaller connections. They may belong to another
-			// application that shares the credentials.
-			return c.usage.bytes() < largest/2
-		}
-		return c.usage.bytes() < s.threshold
-	}
-	// Check the current memory use too. The last periodic check found no shortage, but clients may
-	// have used much more memory since then.
-	used := t.used.Load()
-	return !isScarce(used, t.budget.Load()) || c.usage.bytes() < used/2
 }

@@ -24,7 +24,7 @@ func connect(l *Limits, user string) (*Account, gate.Client) {
 	}
 	c.opened = time.Time{}
 	c.RequestStarted()
-	l.open.assign(c.ID(), l.named(user).caller)
+	l.open.assign(c, l.named(user).caller)
 	return c, gate.Client{Credentials: gate.Credentials{Certificate: user}, Origin: gate.Origin{Conn: c.ID()}}
 }
 
@@ -37,7 +37,7 @@ func TestSharedLimitsHitTheHeaviestCaller(t *testing.T) {
 	}
 	conn, light := connect(l, "light")
 	conn.AddQueued(10 * connMemory) // the newest and the largest connection
-	budget := l.open.total()
+	budget := l.open.used.Load()
 	l.open.limitMemory(budget)
 	if _, err := l.AddWatch(t.Context(), heavy); !errors.Is(err, kv.ErrTooManyWatches) || !strings.Contains(err.Error(), "memory") {
 		t.Errorf("watch of the heavy caller: %v, want an error about memory", err)
@@ -92,7 +92,7 @@ func TestLimitOfAnAddressKeepsAnonymousConnections(t *testing.T) {
 	l := New(Options{Clients: Config{Connections: limit}})
 	for range limit {
 		c, _ := connect(l, "")
-		c.owner.Store(nil)
+		l.open.assign(c, l.anonymous(gate.Origin{Addr: c.conn.RemoteAddr()}).caller)
 	}
 	if c, _ := connect(l, ""); c != nil || l.open.closing.Load() > 0 {
 		t.Errorf("accepted: %v, closed: %d; want a rejection", c != nil, l.open.closing.Load())

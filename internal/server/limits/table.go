@@ -3,6 +3,7 @@ package limits
 import (
 	"cmp"
 	"context"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -11,23 +12,13 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/internal/sys/resources"
-)
-
-// Estimated memory in bytes of each connection, of each call in progress, and of each watch.
-const (
-	connMemory  = 56 << 10
-	CallMemory  = 12 << 10
-	watchMemory = 512
+	"github.com/concord-kv/concord/internal/sys/workqueue"
 )
 
 // connTable contains the open client connections. While memory or file descriptors are scarce, it
 // closes idle connections, or connections of the caller that uses the most of these resources.
 type connTable struct {
 	clock atomic.Uint64 // number of connections so far; serves as a coarse clock for connUsage.lastCall
-	// changed is true if the memory use of a connection may have changed since the last call of
-	// limitMemory. While it is false, limitMemory does not scan the connections, which saves CPU
-	// time on an idle member.
-	changed atomic.Bool
 
 	// closing is the number of connections that were closed because of a limit, but still use
 	// memory.
@@ -36,19 +27,26 @@ type connTable struct {
 	// shedAtAddress does not search again until searchPause has passed.
 	lastSearch atomic.Pointer[time.Time]
 
-	mu   sync.Mutex
-	open map[uint64]*Account // by ID
+	// reclaiming lets one call at a time close idle connections. It guards lastReclaim, the last
+	// time that reclaimIdle found none.
+	reclaiming  sync.Mutex
+	lastReclaim time.Time
+
+	mu      sync.RWMutex
+	open    map[uint64]*Account     // by ID
+	callers map[uint64]*callerUsage // by [Account.callerKey]
 	// descriptors limits client connections to file descriptor numbers below this value; 0 means no
 	// limit. The remaining descriptors are reserved for files and for connections to other members.
 	descriptors int
 
 	// budget is the number of bytes that all clients together may use, or 0 for no limit.
 	budget atomic.Int64
-	// used is the number of bytes that all clients together use. limitMemory recomputes it.
-	used atomic.Int64
-	// scarce identifies the callers that use the most memory. It is nil unless the last call of
-	// limitMemory found that clients had almost used up their memory budget.
-	scarce atomic.Pointer[scarcity]
+	// used is the number of bytes that all clients together use. transient is the part that belongs
+	// to the requests and stacks of calls that end by themselves.
+	used, transient atomic.Int64
+	// These fields count the callers, the connections without a call or stream, and those with key
+	// calls.
+	callerCount, idle, working atomic.Int64
 	// onShed, if not nil, is called after the server has closed active connections of a client to
 	// enforce a limit.
 	onShed func(s *callerShare, cause string, closed int)
@@ -65,7 +63,10 @@ const closeBatch = 16
 
 func newConnTable() *connTable {
 	limit := resources.DescriptorLimit()
-	return &connTable{open: map[uint64]*Account{}, descriptors: limit - min(reservedDescriptors, limit/4), exceeded: make(chan struct{}, 1)}
+	return &connTable{
+		open: map[uint64]*Account{}, callers: map[uint64]*callerUsage{},
+		descriptors: limit - min(reservedDescriptors, limit/4), exceeded: make(chan struct{}, 1),
+	}
 }
 
 // add adds c to the table and assigns its ID.
@@ -73,10 +74,12 @@ func (t *connTable) add(c *Account) {
 	c.table, c.id = t, t.clock.Add(1)
 	c.usage.table = t
 	c.usage.lastCall.Store(c.id)
+	c.usage.bytes.Store(connMemory)
+	c.keyCalls = workqueue.New(math.MaxInt64)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.open[c.id] = c
-	t.markChanged()
+	c.usage.moveTo(t.usageOf(c.address))
 }
 
 func (t *connTable) remove(c *Account) {
@@ -84,46 +87,9 @@ func (t *connTable) remove(c *Account) {
 	defer t.mu.Unlock()
 	if c.aborted.Load() {
 		t.closing.Add(-1)
-	} else if t.budget.Load() > 0 { // see makeRoom
-		t.used.Add(-connMemory)
 	}
+	c.usage.moveTo(nil)
 	delete(t.open, c.id)
-	t.markChanged()
-}
-
-type connUsage struct {
-	calls    atomic.Int64 // calls and streams in progress
-	watches  atomic.Int64
-	other    atomic.Int64  // bytes, see connTable.addMemory
-	lastCall atomic.Uint64 // value of clock at the start of the last call
-	table    *connTable
-}
-
-// setCalls sets the number of calls in progress. started is true if a call has just started.
-func (u *connUsage) setCalls(n int, started bool) {
-	u.calls.Store(int64(n))
-	if started {
-		u.lastCall.Store(u.table.clock.Load())
-	}
-	u.table.markChanged()
-}
-
-// add adds n to u.watches or u.other.
-func (u *connUsage) add(counter *atomic.Int64, n int64) {
-	counter.Add(n)
-	u.table.markChanged()
-}
-
-func (t *connTable) markChanged() {
-	// Read t.changed first, and set it only if it is false. An atomic write in every call would
-	// move its cache line back and forth between CPUs.
-	if !t.changed.Load() {
-		t.changed.Store(true)
-	}
-}
-
-func (u *connUsage) bytes() int64 {
-	return connMemory + u.calls.Load()*CallMemory + u.watches.Load()*watchMemory + u.other.Load()
 }
 
 // needsDescriptor reports whether the process is running out of file descriptors. That is so if a
@@ -171,6 +137,30 @@ func (t *connTable) closeIdle(size int64) (closed int) {
 	return t.closeFirst(idle, size)
 }
 
+// reclaimIdle closes some idle connections if they use more than their part of the budget. It
+// returns their number.
+func (t *connTable) reclaimIdle() (closed int) {
+	excess := func() int64 { return t.idle.Load()*connMemory - t.budget.Load()/idleShare }
+	if excess() <= 0 {
+		return 0
+	}
+	t.reclaiming.Lock()
+	defer t.reclaiming.Unlock()
+	if time.Since(t.lastReclaim) < searchPause {
+		return 0
+	}
+	batch := max(closeBatch*connMemory, t.idle.Load()*connMemory/closeBatch) // each search is costly
+	size := min(excess(), batch)
+	if size <= 0 {
+		return 0
+	}
+	closed = t.closeIdle(size)
+	if closed == 0 {
+		t.lastReclaim = time.Now()
+	}
+	return closed
+}
+
 // newConnTime is how long a new connection is safe from being closed by closeBusy. This gives a
 // short request time to finish.
 const newConnTime = time.Second
@@ -192,7 +182,7 @@ func (t *connTable) closeFirst(conns []*Account, size int64) (closed int) {
 			break
 		}
 		if t.abort(c) {
-			size -= c.usage.bytes()
+			size -= c.usage.bytes.Load()
 			closed++
 		}
 	}
@@ -203,19 +193,14 @@ func (t *connTable) closeFirst(conns []*Account, size int64) (closed int) {
 // budget, it closes connections. It returns the number of closed connections.
 func (t *connTable) limitMemory(budget int64) (closed int) {
 	t.budget.Store(budget)
-	if t.changed.Swap(false) {
-		t.used.Store(t.total())
-	}
-	if !isScarce(t.used.Load(), budget) {
-		t.scarce.Store(nil)
+	if !t.isAboveBudget(0) {
 		return 0
 	}
 	shares, total, idle := t.sum()
-	heaviest := shares.heaviest()
-	t.scarce.Store(newScarcity(shares, heaviest))
 	if total <= budget {
 		return 0
 	}
+	heaviest := shares.heaviest()
 	if size := heaviest.largestBytes; idle >= size {
 		closed = t.closeIdle(min(total-budget, idle-size+1))
 		if closed > 0 || heaviest.largest == nil {
@@ -235,7 +220,7 @@ func (t *connTable) abort(c *Account) bool {
 	}
 	c.aborted.Store(true)
 	t.closing.Add(1)
-	t.markChanged()
+	c.usage.moveTo(nil)
 	c.pendingWrite.abort()
 	return true
 }
@@ -250,78 +235,24 @@ func (t *connTable) waitForClosing(ctx context.Context) {
 // descriptors are scarce, it closes idle connections. If none is idle, it closes connections of the
 // client that uses the most of the scarce resource.
 func (t *connTable) makeRoom(c Conn) bool {
-	defer t.markChanged()
-	if budget := t.budget.Load(); (budget == 0 || t.used.Add(connMemory) <= budget) && !t.needsDescriptor(c) {
+	lacksDescriptor := t.needsDescriptor(c)
+	if !lacksDescriptor && !t.isAboveBudget(connMemory) {
 		return true
 	}
-	n := t.closeIdle(closeBatch * connMemory)
-	if n == 0 && t.needsDescriptor(c) {
-		n = t.shedBusiest(causeDescriptors, 0)
-	} else if n == 0 {
-		shares, total, _ := t.sum() // t.used still includes the calls that have ended since the last check
-		t.used.Store(total + connMemory)
-		if total+connMemory <= t.budget.Load() {
-			return true
-		}
-		if heaviest := shares.heaviest(); heaviest.bytes > closeBatch*connMemory {
-			n = t.shed(heaviest, closeBatch*connMemory)
-		}
+	if t.closeIdle(closeBatch*connMemory) > 0 {
+		return true
 	}
-	t.used.Add(int64(-n) * connMemory)
-	return n > 0
-}
-
-// isScarce reports whether clients use more than 7/8 of their budget. A budget of 0 means no limit.
-func isScarce(used, budget int64) bool { return budget > 0 && used > budget-budget/8 }
-
-// addWatches counts the memory of n new watches for the connection c and for all clients together.
-// A negative n means that watches have ended. If c is nil, addWatches does nothing.
-func (t *connTable) addWatches(c *Account, n int64) {
-	if c != nil {
-		c.usage.add(&c.usage.watches, n)
-		t.used.Add(n * watchMemory)
+	if lacksDescriptor {
+		return t.shedBusiest(causeDescriptors, 0) > 0
 	}
-}
-
-// addMemory adds bytes to the memory use of the connection c, and returns a function that subtracts
-// them again. It returns nil instead if the bytes would exceed the memory budget of all clients. If
-// c is nil, nothing is counted.
-func (t *connTable) addMemory(c *Account, bytes int64) (remove func()) {
-	if c == nil {
-		return func() {}
-	}
-	budget := t.budget.Load()
-	if t.scarce.Load().spares(c, bytes) {
-		// Raise the memory budget slightly for a client that uses little memory. To get back within
-		// the budget, limitMemory later closes connections of the client that uses the most.
-		budget += budget / 16
-	}
-	if t.used.Add(bytes) > budget && budget > 0 {
-		t.used.Add(-bytes)
-		return nil
-	}
-	c.usage.add(&c.usage.other, bytes)
-	return func() {
-		c.usage.add(&c.usage.other, -bytes)
-		t.used.Add(-bytes)
-	}
-}
-
-// addUsed adds bytes, which can be negative, to the memory use of the connection c. If this exceeds
-// the memory budget of all clients, watchMemory wakes up early.
-func (t *connTable) addUsed(c *Account, bytes int64) {
-	c.usage.add(&c.usage.other, bytes)
-	if budget := t.budget.Load(); t.used.Add(bytes) > budget && budget > 0 && bytes > 0 {
-		select {
-		case t.exceeded <- struct{}{}:
-		default:
-		}
-	}
+	shares, _, _ := t.sum()
+	heaviest := shares.heaviest()
+	return heaviest.bytes > closeBatch*connMemory && t.shed(heaviest, closeBatch*connMemory) > 0
 }
 
 // get returns an open connection, or nil.
 func (t *connTable) get(id gate.ConnID) *Account {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+	t.mu.RLock()
+	defer t.mu.RUnlock()
 	return t.open[uint64(id)]
 }

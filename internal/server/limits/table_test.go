@@ -1,14 +1,13 @@
 package limits
 
 import (
-	"errors"
+	"fmt"
 	"net"
 	"slices"
 	"testing"
 	"time"
 
 	"github.com/concord-kv/concord/internal/api/gate"
-	"github.com/concord-kv/concord/kv"
 )
 
 // newTestConns adds a connection to t for each address.
@@ -40,7 +39,7 @@ func abortedConns(conns []*Account) (aborted []int) {
 func TestCloseIdle(t *testing.T) {
 	table := newConnTable()
 	conns := newTestConns(t, table, 1, 2, 2, 2, 1, 2)
-	conns[1].usage.calls.Store(1)
+	conns[1].SetCalls(1, false)
 	conns[2].usage.lastCall.Store(100)
 	for i, want := range [][]int{{3}, {0, 3}, {0, 2, 3, 4, 5}} {
 		size := int64(1)
@@ -69,16 +68,16 @@ func TestClientMemory(t *testing.T) {
 	table := newConnTable()
 	conns := newTestConns(t, table, 1, 2, 3)
 	for _, c := range conns {
-		c.usage.calls.Store(1)
+		c.SetCalls(1, false)
 	}
-	conns[1].usage.watches.Store(10_000)
+	conns[1].AddQueued(10_000 * watchMemory)
 	_, total, _ := table.sum()
-	if n := table.limitMemory(2 * total); n != 0 || !table.admit(conns[1]) {
-		t.Errorf("with free memory, %d connections were closed, and more watches admitted: %v", n, table.admit(conns[1]))
+	if n := table.limitMemory(2 * total); n != 0 || !conns[1].fits(watchMemory) {
+		t.Errorf("with free memory, %d connections were closed, and more watches admitted: %v", n, conns[1].fits(watchMemory))
 	}
-	if n := table.limitMemory(total); n != 0 || table.admit(conns[1]) || !table.admit(conns[0]) {
+	if n := table.limitMemory(total); n != 0 || conns[1].fits(watchMemory) || !conns[0].fits(watchMemory) {
 		t.Errorf("with scarce memory, %d connections were closed, and more watches admitted for the largest client: %v, for another: %v",
-			n, table.admit(conns[1]), table.admit(conns[0]))
+			n, conns[1].fits(watchMemory), conns[0].fits(watchMemory))
 	}
 	table.limitMemory(total / 2)
 	if got, want := abortedConns(conns), []int{1}; !slices.Equal(got, want) {
@@ -92,8 +91,8 @@ func TestManyWatchesBetweenMemoryChecks(t *testing.T) {
 	l := New(Options{})
 	conns := newTestConns(t, l.open, 1, 2)
 	addWatch := func(c *Account) (remove func(), err error) {
-		c.usage.calls.Store(1)
-		return l.AddWatch(t.Context(), gate.Client{Origin: gate.Origin{Conn: gate.ConnID(c.id)}})
+		c.SetCalls(1, false)
+		return l.AddWatch(t.Context(), gate.Client{Origin: gate.Origin{Addr: gate.TextAddr(fmt.Sprint(c.id)), Conn: c.ID()}})
 	}
 	const budget = 10_000 * watchMemory
 	l.open.limitMemory(budget)
@@ -154,12 +153,12 @@ func TestBusyAddress(t *testing.T) {
 	table := newConnTable()
 	conns := newTestConns(t, table, append(slices.Repeat([]uint64{1}, 2*closeBatch), 2, 1, 3)...)
 	for _, c := range conns {
-		c.usage.calls.Store(1)
+		c.SetCalls(1, false)
 	}
 	other, newBusy, newIdle := conns[len(conns)-3], conns[len(conns)-2], conns[len(conns)-1]
-	other.usage.calls.Store(10) // the largest connection
+	other.SetCalls(10, false) // the largest connection
 	newBusy.opened, newIdle.opened = time.Now().Add(time.Hour), time.Now().Add(time.Hour)
-	newIdle.usage.calls.Store(0)
+	newIdle.SetCalls(0, false)
 	_, total, _ := table.sum()
 	table.limitMemory(total - 1)
 	if got, want := abortedConns(conns), []int{2*closeBatch - 1}; !slices.Equal(got, want) {
@@ -167,22 +166,6 @@ func TestBusyAddress(t *testing.T) {
 	}
 	if !table.makeRoom(nil) || conns[0].aborted.Load() || other.aborted.Load() || newBusy.aborted.Load() || newIdle.aborted.Load() {
 		t.Errorf("for a new client, the connections %v were closed, want the newest ones up to %d", abortedConns(conns), 2*closeBatch-1)
-	}
-}
-
-// TestAddMemory checks that an expensive watch is rejected immediately if clients have used all
-// their memory.
-func TestAddMemory(t *testing.T) {
-	table := newConnTable()
-	c := newTestConns(t, table, 1)[0]
-	table.limitMemory(connMemory + 1000)
-	remove := table.addMemory(c, 600)
-	if remove == nil || c.usage.bytes() != connMemory+600 || table.addMemory(c, 600) != nil {
-		t.Fatalf("the connection uses %d bytes, want the first 600 of 1200 bytes", c.usage.bytes()-connMemory)
-	}
-	remove()
-	if table.addMemory(c, 1000) == nil {
-		t.Error("the memory is not free after remove")
 	}
 }
 
@@ -202,47 +185,26 @@ func TestClosedConnectionFreesItsMemoryAtOnce(t *testing.T) {
 	}
 }
 
-func TestLastMemoryIsForCallersThatUseLittle(t *testing.T) {
-	const budget = 1000 * connMemory
+// The sums follow each change at once, also when a connection changes its caller or is closed.
+func TestSumsOfMemory(t *testing.T) {
 	l := New(Options{})
-	conns := newTestConns(t, l.open, 1, 2)
-	heavy, light := conns[0], conns[1]
-	heavy.limits, light.limits = l, l
-	heavy.SetCalls(1, true)
-	l.open.limitMemory(budget)
-	if _, err := heavy.reserve(935 * connMemory); err != nil {
-		t.Fatal(err)
-	}
-	l.open.limitMemory(budget)
-	if _, err := heavy.reserve(connMemory); !errors.Is(err, kv.ErrOverloaded) {
-		t.Errorf("the caller that uses the most: got %v, want a refusal", err)
-	}
-	if _, err := light.reserve(connMemory); err != nil {
-		t.Errorf("another caller: %v", err)
-	}
-}
-
-// limitMemory skips the connections if nothing has changed, but it must notice each change and a
-// lower budget.
-func TestLimitMemoryWithoutChanges(t *testing.T) {
-	table := newConnTable()
-	conns := newTestConns(t, table, 1, 2)
-	const budget = 100 * connMemory
-	wantUsed := func(when string, want int64) {
+	first, _ := connect(l, "a")
+	second, _ := connect(l, "a")
+	wantUsed := func(when string, all, ofCaller int64) {
 		t.Helper()
-		table.limitMemory(budget)
-		if table.used.Load() != want {
-			t.Errorf("%s: the clients use %d bytes, want %d", when, table.used.Load(), want)
+		if got, own := l.open.used.Load(), first.usage.caller.Load().bytes.Load(); got != all || own != ofCaller {
+			t.Errorf("%s: the clients use %d bytes and the caller %d, want %d and %d", when, got, own, all, ofCaller)
 		}
 	}
-	wantUsed("at the start", 2*connMemory)
-	conns[0].usage.watches.Store(1) // only a visit of the connection would find this watch
-	wantUsed("without a reported change", 2*connMemory)
-	conns[0].usage.add(&conns[0].usage.watches, 1)
-	wantUsed("after a new watch", 2*connMemory+2*watchMemory)
-	conns[0].usage.setCalls(1, true)
-	wantUsed("after a new call", 2*connMemory+2*watchMemory+CallMemory)
-	if closed := table.limitMemory(2 * connMemory); closed != 1 {
+	const each = connMemory + CallMemory
+	wantUsed("at the start", 2*each, 2*each)
+	remove := second.count(1000)
+	wantUsed("after a request", 2*each+1000, 2*each+1000)
+	l.open.assign(second, l.named("b").caller)
+	wantUsed("after a login", 2*each+1000, each)
+	if closed := l.open.limitMemory(2 * each); closed != 1 {
 		t.Errorf("a lower budget has closed %d connections, want 1", closed)
 	}
+	remove()
+	wantUsed("after the close", each, each)
 }

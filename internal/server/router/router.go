@@ -141,7 +141,9 @@ func (p *Router) LimitRate(next http.Handler) http.Handler {
 		page, _, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
 		client := p.client(r)
 		switch page {
-		case "health", "livez", "readyz", "ui", "v3", "v3alpha", "v3beta": // gateway requests are counted as gRPC calls
+		case "health", "livez", "readyz", "ui":
+		case "v3", "v3alpha", "v3beta": // gateway requests are counted as gRPC calls
+			p.limits.Attribute(client)
 		default:
 			if wait, err := p.limits.AdmitHTTP(r, client); err != nil {
 				p.recordRejectedReport(r, client, err)

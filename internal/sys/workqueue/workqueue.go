@@ -16,11 +16,10 @@ var ErrFull = errors.New("workqueue: the queue is full")
 // for more than 3/4 of the time that it has left. Otherwise an overload would admit each call just
 // before its deadline, so that none would finish in time.
 type Queue struct {
+	mu       sync.Mutex
 	capacity int64
-
-	mu      sync.Mutex
-	used    int64
-	waiters list.List // of *waiter
+	used     int64
+	waiters  list.List // of *waiter
 	// These are the total weights of the waiters, and of all waiters that were ever admitted.
 	waiting, served int64
 }
@@ -34,6 +33,14 @@ type waiter struct {
 
 // New returns a queue that runs calls with a total weight of capacity. A heavier call runs alone.
 func New(capacity int64) *Queue { return &Queue{capacity: capacity} }
+
+// Resize changes the capacity. The calls that run continue.
+func (q *Queue) Resize(capacity int64) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.capacity = capacity
+	q.admit()
+}
 
 // TryEnter is like Enter, but returns false instead of waiting.
 func (q *Queue) TryEnter(weight int64) bool {

@@ -1,0 +1,44 @@
+// Package limits limits the resources of the clients of a server: connections, request rates,
+// logins, streams, watches and memory. It also ends the connections of clients that transfer data
+// too slowly. docs/reference/limits.md lists the limits for operators.
+//
+// # The memory of clients
+//
+// Connections, calls and watches share one budget, which follows from the member's memory limit;
+// see the type Budget of package resources. Each byte counts for its connection, for the caller
+// that uses this connection, and for all clients. One rule admits a call whose request has arrived,
+// a stream, and a watch:
+//
+//  1. It fits if its caller is within its fair share. Above it, it still fits if its connection is
+//     within an equal part of that share. A connection with few calls can always start a small one.
+//  2. If it does not fit, the server closes idle connections.
+//  3. If it still does not fit, it is refused before it has done anything. A stream, a watch or a
+//     login instead waits for the end of an overload, because a refusal would end etcd's watches.
+//
+// A key call that fits can still wait behind the others of its connection, and counts less while it
+// does. Some memory is in use before the server can refuse it. If it makes the clients exceed the
+// budget, the server closes idle connections, and then those of the caller that uses the most.
+//
+// # The stages of a request
+//
+// A call takes its memory in this order. It never waits for an earlier stage while it holds a later
+// one, so that calls cannot block each other for good.
+//
+//	stage       counted                 in            released         when it is full
+//	----------  ----------------------  ------------  ---------------  ----------------------------
+//	connection  56 KiB                  the budget    when it closes   other connections are closed
+//	headers     12 KiB for the call     the budget    after the reply  the same
+//	arriving    the received part       incomplete    on arrival       stalled requests are refused,
+//	                                    messages                       then the heaviest caller's
+//	large       2 x size; HTTP: 4 x     Requests      with the reply   it waits
+//	compressed  both sizes              Decompressed  with the reply   it waits
+//	arrived     size; HTTP: 4 x         the budget    with the reply   the rule
+//	running     12 KiB + size           the budget    with the reply   a key call waits
+//	kept        request, watch, waiter  the budget    when it ends     the rule
+//	elements    768 bytes each          elements      with the reply   it waits, if it has the time
+//	member      writes, long reads      its queues    when it is done  it waits, if it has the time
+//	result      2 x size; gateway: 10x  Results       after the reply  it waits, without a result
+//	unread      queued messages         the budget    when it is sent  connections are closed
+//
+// A request is large above [LargeMessage], and then skips the stages "arrived" and "running".
+package limits

@@ -1,0 +1,230 @@
+package limits
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+func isRefusal(err error) bool { return errors.Is(rpctypes.Error(err), rpctypes.ErrTooManyRequests) }
+
+// fairBudget is the memory of the clients in the tests of this file.
+const fairBudget = 64 << 20
+
+func newFairLimits() *Limits {
+	l := New(Options{})
+	l.open.limitMemory(fairBudget)
+	return l
+}
+
+// fillShare lets c take all the memory that it can get.
+func fillShare(c *Account) {
+	for c.fits(CallMemory) {
+		c.AddQueued(CallMemory)
+	}
+}
+
+func TestOnlyThoseAboveTheirShareAreRefused(t *testing.T) {
+	for name, load := range map[string]struct{ callers, conns int }{
+		"one connection": {1, 1}, "few connections": {1, 4}, "a fleet": {1, 200}, "many callers": {50, 1},
+	} {
+		l := newFairLimits()
+		var heavy []*Account
+		for i := range load.callers * load.conns {
+			c, _ := connect(l, fmt.Sprint("heavy", i%load.callers))
+			heavy = append(heavy, c)
+		}
+		for isGrowing := true; isGrowing; {
+			isGrowing = false
+			for _, c := range heavy {
+				_, err := c.charge(CallMemory)
+				isGrowing = isGrowing || err == nil
+			}
+		}
+		if used := l.open.used.Load(); used < fairBudget*3/4 || used > fairBudget {
+			t.Errorf("%s: the load uses %d MiB of %d", name, used>>20, fairBudget>>20)
+		}
+		if other, _ := connect(l, "light"); !other.fits(600 << 10) {
+			t.Errorf("%s: a write of another caller does not fit", name)
+		}
+		if sibling, _ := connect(l, "heavy0"); len(heavy) < 10 && !sibling.fits(100<<10) {
+			t.Errorf("%s: a renewal on another connection of the load does not fit", name)
+		}
+	}
+}
+
+// Among many callers, an equal part of the budget is small.
+func TestCallerBelowTheHeaviestIsServedAmongManyLightOnes(t *testing.T) {
+	l := newFairLimits()
+	for i := range 200 {
+		connect(l, fmt.Sprint("light", i))
+	}
+	heavy, _ := connect(l, "heavy")
+	fillShare(heavy)
+	if medium, _ := connect(l, "medium"); !medium.fits(1 << 20) {
+		t.Error("1 MiB does not fit")
+	}
+}
+
+func TestIdleConnectionsAreClosedBeforeARefusal(t *testing.T) {
+	l := newFairLimits()
+	for i := range 1000 {
+		if c, _ := connect(l, fmt.Sprint("idle", i)); c != nil {
+			c.SetCalls(0, false)
+		}
+	}
+	c, _ := connect(l, "busy")
+	if !c.fits(fairBudget / 2) {
+		t.Errorf("half of the budget does not fit beside %d idle connections", l.open.idle.Load())
+	}
+	fillShare(c)
+	if idle, want := l.open.idle.Load(), int64(fairBudget/idleShare/connMemory); idle != want || c.aborted.Load() {
+		t.Errorf("%d idle connections remain, want %d; the busy one is closed: %v", idle, want, c.aborted.Load())
+	}
+}
+
+// startCalls starts n key calls on c. Those that are admitted run until finish is closed.
+func startCalls(t *testing.T, c *Account, n int, size int64, finish chan struct{}) (running, refused *atomic.Int64) {
+	running, refused = new(atomic.Int64), new(atomic.Int64)
+	for i := range n {
+		c.SetCalls(i+1-int(refused.Load()), true)
+		go func() {
+			release, err := c.AdmitCall(t.Context(), KeyCall, size)
+			if isRefusal(err) {
+				refused.Add(1)
+			} else if err == nil {
+				running.Add(1)
+				<-finish
+				release()
+			}
+		}()
+		synctest.Wait()
+	}
+	return running, refused
+}
+
+func TestBurstWaitsOnItsOwnConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size, calls = 16_000, 2000
+		l, finish := newFairLimits(), make(chan struct{})
+		heavy, _ := connect(l, "one")
+		running, refused := startCalls(t, heavy, calls, size, finish)
+		if got, want := running.Load(), int64(fairBudget/spareShare/(size+CallMemory)); got != want {
+			t.Errorf("%d calls run, want %d", got, want)
+		}
+		if used := l.open.used.Load(); refused.Load() == 0 || refused.Load() > 500 || used > fairBudget*7/8 {
+			t.Errorf("%d calls were refused at %d MiB, want 1 to 500 within the budget", refused.Load(), used>>20)
+		}
+		light, _ := connect(l, "one")
+		if others, _ := startCalls(t, light, 10, size, finish); others.Load() != 10 {
+			t.Errorf("%d of 10 calls of another connection run", others.Load())
+		}
+		close(finish)
+		synctest.Wait()
+		if ended := running.Load() + refused.Load(); ended != calls {
+			t.Errorf("%d of %d calls have ended", ended, calls)
+		}
+		heavy.Release()
+		light.Release()
+		table := l.open
+		left := []int64{table.used.Load(), table.transient.Load(), table.working.Load(), table.idle.Load(), table.callerCount.Load()}
+		if !slices.Equal(left, make([]int64, len(left))) {
+			t.Errorf("the counters are %v after the end, want zeros", left)
+		}
+	})
+}
+
+func TestConnectionThatWatchesFillCanStillCall(t *testing.T) {
+	l := newFairLimits()
+	c, _ := connect(l, "watcher")
+	fillShare(c)
+	if _, err := c.AdmitCall(t.Context(), KeyCall, 100); err != nil {
+		t.Errorf("a small call: %v", err)
+	}
+	if _, err := c.AdmitCall(t.Context(), KeyCall, 100_000); !isRefusal(err) {
+		t.Errorf("a medium call: got %v, want a refusal", err)
+	}
+}
+
+func TestWatchWaitsForTheEndOfAnOverload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, finish := newFairLimits(), make(chan struct{})
+		c, client := connect(l, "one")
+		startCalls(t, c, 300, 200_000, finish)
+		c.AddQueued(1 << 20)
+		results := make(chan error, fewCalls+1)
+		for range cap(results) {
+			go func() {
+				_, err := l.AddWatch(t.Context(), client)
+				results <- err
+			}()
+		}
+		time.Sleep(time.Minute)
+		if ended := len(results); ended != 1 || kv.CodeOf(<-results) != kv.Unavailable {
+			t.Errorf("%d watches have ended, want one with an error after which etcd's clients try again", ended)
+		}
+		close(finish)
+		for range fewCalls {
+			if err := <-results; err != nil {
+				t.Errorf("a watch that has waited: %v", err)
+			}
+		}
+	})
+}
+
+func TestCanceledTransactionIsNoOverload(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if _, err := New(Options{}).ReserveOps(ctx, fewOps+1); !errors.Is(err, context.Canceled) {
+		t.Errorf("got %v, want the error of the context", err)
+	}
+}
+
+func TestIncompleteLimitRefusesTheHeaviestCaller(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := New(Options{Clients: Config{ArrivingBytes: 100}})
+		var requests []*Source
+		for _, user := range []string{"heavy", "heavy", "heavy", "light"} {
+			c, _ := connect(l, user)
+			requests = append(requests, c.NewRequest())
+			requests[len(requests)-1].set(30)
+			time.Sleep(time.Millisecond)
+		}
+		for i, a := range requests {
+			if isRefused := a.currentState() == sourceRefused; isRefused != (i == 2) {
+				t.Errorf("request %d is refused: %v", i, isRefused)
+			}
+		}
+	})
+}
+
+func TestTransactionsWaitForTheMemoryOfTheirOperations(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := &Limits{open: newConnTable(), elements: NewPool(elementMemory)}
+		release, err := l.ReserveOps(t.Context(), elementMemory/elementBytes)
+		if err != nil {
+			t.Fatal(err)
+		}
+		short, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, err := l.ReserveOps(short, fewOps); err != nil {
+			t.Errorf("a small transaction has failed: %v", err)
+		}
+		if _, err := l.ReserveOps(short, fewOps+1); !isRefusal(err) {
+			t.Errorf("without memory, got %v, want a refusal", err)
+		}
+		time.AfterFunc(time.Second, release)
+		if _, err := l.ReserveOps(t.Context(), fewOps+1); err != nil {
+			t.Errorf("a transaction that has waited has failed: %v", err)
+		}
+	})
+}

@@ -1,0 +1,96 @@
+package limits
+
+import (
+	"context"
+	"errors"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/concord-kv/concord/internal/api/etcdapi"
+	"github.com/concord-kv/concord/internal/api/extension"
+	"github.com/concord-kv/concord/kv"
+)
+
+// CallKind says how the rule for the memory of clients treats a gRPC call with one request.
+type CallKind int
+
+const (
+	// OtherCall runs at once, or is refused.
+	OtherCall CallKind = iota
+	// KeyCall reads or writes keys. It can wait behind the other key calls of its connection,
+	// because none of them waits for a later call.
+	KeyCall
+	// LoginCall waits like a stream, because etcd's clients log in before each stream.
+	LoginCall
+)
+
+// KindOf returns the kind of a gRPC method.
+func KindOf(service, method string) CallKind {
+	switch {
+	case service == pb.KV_ServiceDesc.ServiceName, service == extension.KVStream:
+		return KeyCall
+	case "/"+service+"/"+method == pb.Auth_Authenticate_FullMethodName:
+		return LoginCall
+	}
+	return OtherCall
+}
+
+// AdmitCall counts a gRPC call whose request of size bytes has arrived, and is not decoded yet. It
+// returns when the call may run. Its error is a gRPC status, and means that nothing was done.
+func (c *Account) AdmitCall(ctx context.Context, kind CallKind, size int64) (release func(), err error) {
+	// A running call also needs the decoded request, and a stack that reaches into the member.
+	running := size + CallMemory
+	isSmall := size <= smallRequest && c.hasFewCalls()
+	if !isSmall && kind != LoginCall && !c.fits(size+running) {
+		c.limits.limitReached("waiting", c.table.budget.Load())
+		return nil, etcdapi.StatusOf(kv.ErrOverloaded)
+	}
+	c.addTransient(size)
+	switch {
+	case kind == KeyCall:
+		err = c.awaitTurn(ctx, running)
+	case kind == LoginCall && !isSmall:
+		err = c.limits.awaitShare(ctx, c, running, kv.ErrOverloaded)
+	}
+	if err != nil {
+		c.addTransient(-size)
+		return nil, etcdapi.StatusOf(err)
+	}
+	c.addTransient(running)
+	return func() {
+		c.addTransient(-size - running)
+		if kind == KeyCall {
+			c.keyCalls.Leave(running)
+			c.countKeyCall(-1)
+		}
+	}, nil
+}
+
+// awaitTurn waits until a key call may use the memory for running. The connections with key calls
+// divide an amount of the size of the spare memory, and each can always run one call. More running
+// calls would finish no sooner, but would leave a burst no room to wait.
+func (c *Account) awaitTurn(ctx context.Context, running int64) error {
+	c.countKeyCall(1)
+	if budget := c.table.budget.Load(); budget > 0 {
+		c.keyCalls.Resize(budget / spareShare / max(c.table.working.Load(), 1))
+	}
+	err := c.keyCalls.Enter(ctx, running)
+	if err == nil {
+		return nil
+	}
+	c.countKeyCall(-1)
+	if errors.Is(ctx.Err(), context.Canceled) {
+		return ctx.Err()
+	}
+	c.limits.limitReached("waiting", c.table.budget.Load())
+	return kv.ErrOverloaded
+}
+
+// countKeyCall counts the start (1) or the end (-1) of a key call.
+func (c *Account) countKeyCall(change int64) {
+	now := c.keyCallCount.Add(change)
+	isFirstOrLast := now == 0 || now == change
+	if isFirstOrLast {
+		c.table.working.Add(change)
+	}
+}
