@@ -19,19 +19,19 @@ import (
 	"github.com/concord-kv/concord/test/harness/need"
 )
 
-// resources are the resources that a process uses. heap and resident are in bytes.
-type resources struct {
+// resourceUse describes what a process uses. heap and resident are in bytes.
+type resourceUse struct {
 	goroutines, descriptors int
 	heap, resident          int64
 }
 
-func measureResources(t *testing.T) resources {
+func measureResources(t *testing.T) resourceUse {
 	t.Helper()
 	runtime.GC()
 	debug.FreeOSMemory() // also what finalizers of the first one set free
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
-	u := resources{goroutines: runtime.NumGoroutine(), heap: int64(m.HeapAlloc)}
+	u := resourceUse{goroutines: runtime.NumGoroutine(), heap: int64(m.HeapAlloc)}
 	if runtime.GOOS != "linux" {
 		return u
 	}
@@ -55,7 +55,7 @@ func measureResources(t *testing.T) resources {
 // waitReleased measures the resources until there are no more goroutines and descriptors than
 // before, for at most one minute. A goroutine can still be running shortly after it has reported
 // its end.
-func waitReleased(t *testing.T, before resources) resources {
+func waitReleased(t *testing.T, before resourceUse) resourceUse {
 	t.Helper()
 	for deadline := time.Now().Add(time.Minute); ; {
 		u := measureResources(t)
@@ -76,7 +76,7 @@ func TestReopenInMemory(t *testing.T) {
 		cycles, warm = 100, 20
 	}
 	files := new(vfs.Mem)
-	var before resources
+	var before resourceUse
 	for i := range cycles {
 		if i == warm {
 			before = measureResources(t)
@@ -113,7 +113,7 @@ func openPutClose(t *testing.T, dir string, cycle int, opts ...Option) kv.PutRes
 }
 
 // checkReleased checks that a closed member has released its goroutines and file descriptors.
-func checkReleased(t *testing.T, before, after resources) {
+func checkReleased(t *testing.T, before, after resourceUse) {
 	t.Helper()
 	if after.goroutines > before.goroutines {
 		t.Errorf("%d goroutines, want at most %d", after.goroutines, before.goroutines)
@@ -128,7 +128,7 @@ func checkReleased(t *testing.T, before, after resources) {
 func TestReopenOnDisk(t *testing.T) {
 	const cycles, warm = 30, 5
 	dir := t.TempDir()
-	var before resources
+	var before resourceUse
 	for i := range cycles {
 		if i == warm {
 			before = measureResources(t)

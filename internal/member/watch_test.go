@@ -126,7 +126,7 @@ func testParkedWatchEnds(t *testing.T) {
 		t.Errorf("batch at revision %d, want %d", b.Revision, put.Revision)
 	}
 	waitParked(t, n, 1)
-	if after := waitReleased(t, resources{goroutines: before, descriptors: 1 << 20}); after.goroutines > before {
+	if after := waitReleased(t, resourceUse{goroutines: before, descriptors: 1 << 20}); after.goroutines > before {
 		t.Errorf("%d goroutines with one parked watch, want at most the %d from before the watches", after.goroutines, before)
 	}
 	n.path.DiffersAt(math.MaxInt64)

@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/concord-kv/concord/internal/sys/resources"
 	"github.com/concord-kv/concord/internal/sys/wakeup"
 )
 
@@ -46,9 +47,6 @@ const (
 	minHeapLimitInterval = 10 * time.Millisecond
 	// maxStateGrowth is the fastest expected growth of the stored data, in bytes per second.
 	maxStateGrowth = 1 << 30
-	// The heap limit is at least 1/minHeapShare of the memory limit. With a smaller heap, garbage
-	// collection would use most of the CPU time.
-	minHeapShare = 8
 	// The heap limit changes only in steps of at least 1/heapLimitStep of the memory limit, because
 	// each change briefly pauses all goroutines.
 	heapLimitStep = 64
@@ -86,9 +84,8 @@ func AdjustHeapLimit(ctx context.Context, limit int64, stateBytes func() int64) 
 func limitHeapForStart(ctx context.Context, limit int64) (end func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var adjusting sync.WaitGroup
-	// The size of the data is unknown until the snapshot and the log are read. Assume 5/6 of the
-	// memory limit.
-	adjusting.Go(func() { AdjustHeapLimit(ctx, limit, func() int64 { return limit - limit/6 }) })
+	// The size of the data is unknown until the snapshot and the log are read.
+	adjusting.Go(func() { AdjustHeapLimit(ctx, limit, resources.Budget(limit).DataAtStart) })
 	return func() {
 		cancel()
 		adjusting.Wait()
@@ -152,7 +149,7 @@ func adjustGCPercent(ctx context.Context) {
 	}
 }
 
-func heapLimit(limit, state int64) int64 { return max(limit-state, limit/minHeapShare) }
+func heapLimit(limit, state int64) int64 { return max(limit-state, resources.Budget(limit).MinHeap()) }
 
 // AvailableMemory returns the memory in bytes that this process can use: the smallest of the memory
 // limits of its cgroup (version 1 or 2), the limits of all parent cgroups, and the memory of the

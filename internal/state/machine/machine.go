@@ -12,6 +12,7 @@ import (
 	"github.com/concord-kv/concord/internal/state/lease"
 	"github.com/concord-kv/concord/internal/state/mvcc"
 	"github.com/concord-kv/concord/internal/sys/bounds"
+	"github.com/concord-kv/concord/internal/sys/resources"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -48,7 +49,7 @@ func (o *Options) loadGoroutines() int {
 }
 
 func (o *Options) newStore(maxLoadBytes int64) *mvcc.Store {
-	return mvcc.New(mvcc.Options{Keys: o.ExpectedKeys, TightBytes: o.MemoryLimit * 2 / 3, MaxLoadBytes: maxLoadBytes})
+	return mvcc.New(mvcc.Options{Keys: o.ExpectedKeys, TightBytes: resources.Budget(o.MemoryLimit).TightData(), MaxLoadBytes: maxLoadBytes})
 }
 
 // Position identifies a log entry and says when it was proposed. It is an alias, so that other

@@ -7,6 +7,7 @@ import (
 	"io"
 
 	"github.com/concord-kv/concord/internal/state/auth"
+	"github.com/concord-kv/concord/internal/sys/resources"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -26,7 +27,7 @@ func (m *Machine) Restore(r io.Reader) error {
 		return fmt.Errorf("restore snapshot: %w", err)
 	}
 	limit := m.options.MemoryLimit
-	bothMayNotFit := limit > 0 && m.MemoryBytes() > limit/4
+	bothMayNotFit := limit > 0 && m.MemoryBytes() > resources.Budget(limit).DataDuringRestore()
 	if bothMayNotFit {
 		resumeReaders := m.dropKeys()
 		defer resumeReaders()
@@ -82,7 +83,9 @@ func (m *Machine) SnapshotMembers(r io.Reader) ([]kv.Member, error) {
 // LimitRestore makes later calls of Restore fail if the keys need more than 9/8 of
 // Options.MemoryLimit. The extra eighth lets this member load a snapshot from a member that was
 // close to the limit. Do not call LimitRestore while Restore runs.
-func (m *Machine) LimitRestore() { m.maxLoad = m.options.MemoryLimit + m.options.MemoryLimit/8 }
+func (m *Machine) LimitRestore() {
+	m.maxLoad = resources.Budget(m.options.MemoryLimit).LargestSnapshot()
+}
 
 // dropKeys frees the memory of all keys. Goroutines that want to read keys then block until resume
 // is called.

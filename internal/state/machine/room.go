@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"github.com/concord-kv/concord/internal/sys/resources"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -30,7 +31,7 @@ func (m *Machine) makeRoom(commands [][]byte) {
 	// nothing more can be freed. It returns false if it has to wait for readers that still use
 	// these versions.
 	cleanUp := func() bool {
-		for m.store.Stats().MemoryBytes > limit-limit/8 {
+		for m.store.Stats().MemoryBytes > resources.Budget(limit).Full() {
 			if !m.Maintain() {
 				return !m.store.AwaitsViews()
 			}

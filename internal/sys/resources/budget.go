@@ -9,6 +9,9 @@ package resources
 // briefly. So a member can exceed its limit for a moment.
 type Budget int64
 
+// These divisors have names, because the manual states them.
+const largeRequestShare, resultShare = 4, 2
+
 func (b Budget) part(divisor int64) int64 { return int64(b) / divisor }
 
 // Reserve stays free for garbage, and for accepted writes that are not applied yet.
@@ -42,8 +45,25 @@ func (b Budget) FullHistory() int64 { return b.part(256) }
 // PaceReserve is what the pace of puts holds back while old revisions wait to be freed.
 func (b Budget) PaceReserve() int64 { return b.part(16) }
 
-// Process is what the program needs without data and clients. A small member keeps fewer buffers.
-func (b Budget) Process() int64 { return min(48<<20, b.part(2)) }
+// TightData is the size of the data from which the store saves memory at the cost of speed.
+func (b Budget) TightData() int64 { return int64(b) * 2 / 3 }
+
+// DataDuringRestore is how much data a member keeps while it loads a snapshot beside it.
+func (b Budget) DataDuringRestore() int64 { return b.part(4) }
+
+// LargestSnapshot is the most data that a member loads. It exceeds the limit, because the sender
+// of the snapshot may have been close to it.
+func (b Budget) LargestSnapshot() int64 { return int64(b) + b.Reserve() }
+
+// DataAtStart is the size that a member assumes for its data until it has read them.
+func (b Budget) DataAtStart() int64 { return int64(b) - b.part(6) }
+
+// MinHeap is the lowest limit of Go's heap. Below it, the collector would use most of the CPU.
+func (b Budget) MinHeap() int64 { return b.part(8) }
+
+// Process is what the program needs without data and clients. An idle one needs 20 MiB, and
+// the rest is for caches and buffers, of which a member below 128 MiB keeps fewer.
+func (b Budget) Process() int64 { return min(48<<20, 3*b.part(8)) }
 
 // MinClients is the memory that clients may always use. The member keeps it free.
 func (b Budget) MinClients() int64 { return b.part(8) }
@@ -54,10 +74,10 @@ func (b Budget) Clients(data int64) int64 { return max(b.MinClients(), b.Room()-
 
 // LargeRequests is the size of the pool for large requests. The pool for decompression and the
 // limit for incomplete messages have the same size.
-func (b Budget) LargeRequests() int64 { return min(512<<20, b.part(4)) }
+func (b Budget) LargeRequests() int64 { return min(512<<20, b.part(largeRequestShare)) }
 
 // Results is the size of the pool for the results of reads and the events of watches.
-func (b Budget) Results() int64 { return b.part(2) }
+func (b Budget) Results() int64 { return b.part(resultShare) }
 
 // LargestResult is the memory that a single result may need while the member uses the given amount.
 func (b Budget) LargestResult(used int64) int64 { return b.Reserve() + max(0, int64(b)-used) }
