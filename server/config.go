@@ -226,7 +226,8 @@ type ClientLimits struct {
 	// Rate is the number of requests per second that one caller may make on average; default
 	// unlimited. Burst is the number of requests that it may make at once; default Rate. Above the
 	// limit, unary requests are rejected with [kv.ErrRateLimited], and messages on open streams are
-	// delayed. Health checks do not count.
+	// delayed. So are the logins, watch streams and keep-alive streams of gRPC clients. Health
+	// checks do not count.
 	Rate  float64
 	Burst int
 	// Streams is the maximum number of open streams per caller; default

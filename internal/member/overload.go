@@ -45,11 +45,13 @@ func newClientQueues(memoryLimit int64) clientQueues {
 }
 
 // enter waits in q. Its error matches [kv.ErrOverloaded] also if ctx has ended, because the call
-// has had no effect.
+// has had no effect. A later step of a call gets only the error of ctx; see [workqueue.Started].
 func enter(ctx context.Context, q *workqueue.Queue, weight int64) error {
 	switch err := q.Enter(ctx, weight); {
 	case errors.Is(err, workqueue.ErrFull):
 		return kv.ErrOverloaded
+	case err != nil && workqueue.HasStarted(ctx):
+		return err
 	case err != nil:
 		return fmt.Errorf("%w: %w", kv.ErrOverloaded, err)
 	}

@@ -90,6 +90,22 @@ func TestLongReadsWaitBeforeTheBarrier(t *testing.T) {
 	})
 }
 
+// A refusal promises that nothing was done, so a call that has changed something must get none.
+func TestLaterStepsOfACallAreNotRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		queue := workqueue.New(1)
+		queue.TryEnter(1)
+		go func() { _ = queue.Wait(t.Context(), 1) }()
+		time.Sleep(time.Minute)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		checkErr(t, "the first step", enter(ctx, queue, 1), kv.ErrOverloaded)
+		if err := enter(workqueue.Started(ctx), queue, 1); !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, kv.ErrOverloaded) {
+			t.Errorf("a later step: got %v, want that it waits until its deadline", err)
+		}
+	})
+}
+
 // fillLongRange writes enough keys below k/ for a long read.
 func fillLongRange(t *testing.T, n *Node) {
 	var fill kv.Txn

@@ -3,7 +3,9 @@ package etcdapi
 import (
 	"cmp"
 	"context"
+	"errors"
 	"math"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -11,6 +13,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/concord-kv/concord/internal/api/extension"
+	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -41,13 +44,40 @@ func (s *authServer) Authenticate(ctx context.Context, r *pb.AuthenticateRequest
 	}
 	var token string
 	h, err := withLeader(ctx, s.API, policyByHeaders(ctx, leaderOnly), readCall, func(ctx context.Context) (h kv.Header, err error) {
-		token, h, err = s.gate.Login(withAuthor(ctx), OriginOf(ctx), r.Name, r.Password)
+		token, h, err = s.logIn(ctx, r)
 		return h, err
 	})
 	if err != nil {
 		return nil, toStatus(err)
 	}
 	return &pb.AuthenticateResponse{Header: s.header(h, x.GetWanted()), Token: token}, nil
+}
+
+// maxLoginDelay is how long the login of an etcd client waits for a place in the queue of logins.
+const maxLoginDelay = 10 * time.Second
+
+var errTooManyLogins = kv.Errorf(kv.Unavailable, "too many logins are waiting; try again")
+
+// logIn is [gate.Gate.Login] without [kv.ErrOverloaded] for etcd's gRPC clients. They log in before
+// each stream, and end their watches after each error but those with the code Unavailable.
+func (s *authServer) logIn(ctx context.Context, r *pb.AuthenticateRequest) (token string, h kv.Header, err error) {
+	isEtcdClient := !mayBeOwnClient(ctx) && !viaGateway(ctx)
+	delay := maxLoginDelay
+	if deadline, ok := ctx.Deadline(); ok {
+		delay = min(delay, time.Until(deadline)/2)
+	}
+	waiting, cancel := context.WithTimeout(ctx, delay)
+	defer cancel()
+	var pause retry.Backoff
+	for {
+		token, h, err = s.gate.Login(withAuthor(ctx), OriginOf(ctx), r.Name, r.Password)
+		if !isEtcdClient || !errors.Is(err, kv.ErrOverloaded) {
+			return token, h, err
+		}
+		if !pause.Wait(waiting) || s.stopped.Err() != nil {
+			return "", h, errTooManyLogins
+		}
+	}
 }
 
 func (s *authServer) change(

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/concord-kv/concord/internal/api/etcdapi/lockpb"
+	"github.com/concord-kv/concord/internal/sys/workqueue"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -26,7 +27,7 @@ type electionServer struct {
 // oldest key of the election. Unlike etcd, campaign returns an error if the key is deleted during
 // the wait.
 func (s electionServer) campaign(ctx context.Context, r, resp lockpb.Message) error {
-	lease, err := s.session(ctx, r.Int64("lease"))
+	ctx, lease, err := s.session(ctx, r.Int64("lease"))
 	if err != nil {
 		return err
 	}
@@ -35,6 +36,7 @@ func (s electionServer) campaign(ctx context.Context, r, resp lockpb.Message) er
 	if err != nil {
 		return err
 	}
+	ctx = workqueue.Started(ctx)
 	c.isPrivate = r.Int64("lease") == 0
 	if c.old != nil && !bytes.Equal(c.old.Value, put.Value) {
 		put.Key = c.key
@@ -73,7 +75,7 @@ func (s electionServer) proclaim(ctx context.Context, r, resp lockpb.Message) er
 	if !ok {
 		return errNoLeaderKey
 	}
-	lease, err := s.session(ctx, leader.Int64("lease"))
+	ctx, lease, err := s.session(ctx, leader.Int64("lease"))
 	if err != nil {
 		return err
 	}

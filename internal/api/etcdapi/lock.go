@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/concord-kv/concord/internal/api/etcdapi/lockpb"
+	"github.com/concord-kv/concord/internal/sys/workqueue"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -39,7 +40,7 @@ type lockServer struct{ *API }
 
 // lock creates the caller's key and waits until it is the oldest key of the lock.
 func (s lockServer) lock(ctx context.Context, r, resp lockpb.Message) error {
-	lease, err := s.session(ctx, r.Int64("lease"))
+	ctx, lease, err := s.session(ctx, r.Int64("lease"))
 	if err != nil {
 		return err
 	}
@@ -47,6 +48,7 @@ func (s lockServer) lock(ctx context.Context, r, resp lockpb.Message) error {
 	if err != nil {
 		return err
 	}
+	ctx = workqueue.Started(ctx)
 	c.isPrivate = r.Int64("lease") == 0
 	if !c.oldest {
 		if c.at, err = s.await(ctx, &c); errors.Is(err, errKeyDeleted) {
@@ -80,12 +82,14 @@ func (s lockServer) unlock(ctx context.Context, r, resp lockpb.Message) error {
 	return nil
 }
 
-func (a *API) session(ctx context.Context, lease int64) (kv.LeaseID, error) {
+// session returns the lease of a request, which it grants if the request has none, and the context
+// for the next steps.
+func (a *API) session(ctx context.Context, lease int64) (context.Context, kv.LeaseID, error) {
 	if lease != 0 {
-		return kv.LeaseID(lease), nil
+		return ctx, kv.LeaseID(lease), nil
 	}
 	res, err := a.store.Grant(ctx, kv.Grant{TTL: sessionTTL})
-	return res.ID, err
+	return workqueue.Started(ctx), res.ID, err
 }
 
 // candidate is a key that waits for a lock or for the leadership of an election.

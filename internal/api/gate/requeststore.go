@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"iter"
 	"sync"
+	"sync/atomic"
 
+	"github.com/concord-kv/concord/internal/sys/workqueue"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -23,6 +25,8 @@ type RequestStore struct {
 	collected  int64 // see Reserve
 	// repeats is true if Collect has waited for the memory of the whole request.
 	repeats bool
+	// hasWritten is true after a write of the request, whose further calls no queue may refuse.
+	hasWritten atomic.Bool
 }
 
 // RequestStore returns the store for a request. ctx and the context of each call must contain the
@@ -48,7 +52,14 @@ func (s *RequestStore) Range(ctx context.Context, r kv.Range) (kv.RangeResult, e
 			return s.reserveResult(bytes)
 		}
 	}
-	return callWithMemory(s, func() (kv.RangeResult, error) { return s.Store.Range(ctx, r) })
+	return callWithMemory(s, func() (kv.RangeResult, error) { return s.Store.Range(s.stepContext(ctx), r) })
+}
+
+func (s *RequestStore) stepContext(ctx context.Context) context.Context {
+	if s.hasWritten.Load() {
+		return workqueue.Started(ctx)
+	}
+	return ctx
 }
 
 // OnWait sets a function that is called before each wait for memory. Its result is called
@@ -83,7 +94,11 @@ func (s *RequestStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) 
 		return kv.TxnResult{}, err
 	}
 	t.Reserve = s.reserveResult
-	return callWithMemory(s, func() (kv.TxnResult, error) { return s.Store.Txn(ctx, t) })
+	res, err := callWithMemory(s, func() (kv.TxnResult, error) { return s.Store.Txn(s.stepContext(ctx), t) })
+	if err == nil && !t.ReadOnly() {
+		s.hasWritten.Store(true)
+	}
+	return res, err
 }
 
 // Watch starts a watch. It first releases the memory reserved for the result of the previous call

@@ -49,7 +49,7 @@ type Account struct {
 	// keyCalls contains the running and the waiting key calls, and keyCallCount counts both.
 	keyCalls     *workqueue.Queue
 	keyCallCount atomic.Int64
-	// delayed counts the streams, watches and logins that wait for memory.
+	// delayed counts the streams, watches and logins that wait for memory or for a rate limit.
 	delayed atomic.Int64
 	// afterResponse contains functions to call after the JSON gateway has sent a response. They
 	// release the memory of this response.

@@ -86,6 +86,13 @@ func (l *Limits) admitRequest(ctx context.Context, s sender) (wait time.Duration
 		return 0, nil
 	}
 	l.limitReached("rate", cmp.Or(own.Rate, int64(l.cfg.Burst)))
+	if s.resumes && !ok {
+		return 0, l.delayResumption(ctx, s)
+	}
+	if ok && own.Rate == 0 {
+		retry.Sleep(ctx, wait)
+		return 0, ctx.Err()
+	}
 	if ok {
 		if s.lastDelay.due() && l.mayLog() {
 			l.log.Warn("delayed a request: the token has reached its rate", "caller", s.name, "rate", s.class.rate(own.Rate))
@@ -99,6 +106,35 @@ func (l *Limits) admitRequest(ctx context.Context, s sender) (wait time.Duration
 		err, setting = fmt.Errorf("the limit of %s is %d per second: %w", s.name, s.class.rate(own.Rate), err), "the limit of the token"
 	}
 	return wait, l.reject(s, kv.WithNextStep(err, fmt.Sprintf("wait %v, or raise %s", wait.Round(time.Millisecond), setting)))
+}
+
+// delayResumption waits for the rate limit of s without a limit on the time. It returns errBusy if
+// the connection already has many delayed calls.
+func (l *Limits) delayResumption(ctx context.Context, s sender) error {
+	if c := l.open.get(s.from.Conn); c != nil {
+		if !acquire(&c.delayed, fewCalls) {
+			return l.reject(s, errBusy)
+		}
+		defer c.delayed.Add(-1)
+	}
+	return l.awaitRate(ctx, s)
+}
+
+// awaitRate blocks until the rate limit of s allows a request.
+func (l *Limits) awaitRate(ctx context.Context, s sender) error {
+	for {
+		own, _ := l.limitsOf(s)
+		if own.Suspended {
+			return l.reject(s, kv.ErrTokenSuspended)
+		}
+		wait, ok := l.reserveRate(ctx, s, own.Rate)
+		if wait > 0 && !retry.Sleep(ctx, wait) {
+			return context.Cause(ctx)
+		}
+		if ok {
+			return nil
+		}
+	}
 }
 
 // acquire increments count, unless it would exceed limit. A limit of 0 means no limit.

@@ -10,7 +10,6 @@ import (
 	"github.com/concord-kv/concord/internal/api/etcdapi"
 	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/internal/api/grpcwrap"
-	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -18,19 +17,10 @@ import (
 // caller's rate limit allows the request.
 func (l *Limits) admitMessage(ctx context.Context, s sender) error {
 	s.requests.Add(1)
-	for {
-		own, _ := l.limitsOf(s)
-		if own.Suspended {
-			return etcdapi.StatusOf(l.reject(s, kv.ErrTokenSuspended))
-		}
-		wait, ok := l.reserveRate(ctx, s, own.Rate)
-		if wait > 0 && !retry.Sleep(ctx, wait) {
-			return etcdapi.StatusOf(context.Cause(ctx))
-		}
-		if ok {
-			return nil
-		}
+	if err := l.awaitRate(ctx, s); err != nil {
+		return etcdapi.StatusOf(err)
 	}
+	return nil
 }
 
 // unlimitedServices have no rate limit: monitoring must work when the member is overloaded.
@@ -51,11 +41,12 @@ func (l *Limits) limitUnary(service string, m *grpc.MethodDesc) {
 	metered, method := service == "etcdserverpb.KV" || service == "etcdserverpb.Lease", m.MethodName
 	writes, isProbe := method == "Put" || method == "Txn", strings.HasSuffix(method, "Status") // clients probe without credentials
 	l.NoteRight(method, etcdapi.RightOf(name))
-	waits := WaitsForOthers(service, method)
+	waits, resumes := WaitsForOthers(service, method), resumingMethods[name]
 	m.Handler = func(srv any, ctx context.Context, decode func(any) error, by grpc.UnaryServerInterceptor) (any, error) {
 		client := etcdapi.ClientOf(ctx)
 		s := l.identify(ctx, client)
 		s.class = class
+		s.resumes = resumes && client.Interface == gate.GRPC
 		l.assign(s)
 		// Wait for the rate limit before decoding the request, so that a large write holds no
 		// memory while it waits. The exception is a Range from a caller whose token has its own
@@ -118,6 +109,7 @@ func (l *Limits) openStream(name string, serve func(grpc.ServerStream) error, st
 	client := etcdapi.ClientOf(stream.Context())
 	s := l.identify(stream.Context(), client)
 	s.class = methodClasses[name]
+	s.resumes = resumingMethods[name] && client.Interface == gate.GRPC
 	if _, err := l.admitRequest(stream.Context(), s); err != nil {
 		return etcdapi.StatusOf(err)
 	}

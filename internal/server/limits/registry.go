@@ -60,6 +60,9 @@ type sender struct {
 	mark  uint64
 	class class
 	from  gate.Origin
+	// resumes is true for the calls with which an etcd client restores its watches and leases after
+	// a reconnection. A refusal would end the watches for good, so a rate limit delays these calls.
+	resumes bool
 }
 
 // verifiedToken caches the result of verifying a token. The field key identifies the token's owner

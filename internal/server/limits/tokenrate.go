@@ -33,6 +33,7 @@ const (
 	watchClass          // starts or ends a watch
 	progressClass       // requests the progress of watches
 	probeClass          // checks the connection, the members or the quorum
+	loginClass          // etcd's clients log in before each stream
 )
 
 // methodClasses maps gRPC methods to their rate limit class. Methods that are not listed have the
@@ -43,9 +44,17 @@ var methodClasses = map[string]class{
 	"/v3lockpb.Lock/Unlock":              leaseClass,
 	"/v3electionpb.Election/Resign":      leaseClass,
 	"/etcdserverpb.Watch/Watch":          watchClass,
+	"/etcdserverpb.Auth/Authenticate":    loginClass,
 	"/etcdserverpb.Auth/AuthStatus":      probeClass,
 	"/etcdserverpb.Cluster/MemberList":   probeClass,
 	"/etcdserverpb.Maintenance/Status":   probeClass,
+}
+
+// resumingMethods lists the gRPC methods for which [sender.resumes] is true.
+var resumingMethods = map[string]bool{
+	pb.Auth_Authenticate_FullMethodName:    true,
+	pb.Watch_Watch_FullMethodName:          true,
+	pb.Lease_LeaseKeepAlive_FullMethodName: true,
 }
 
 // of returns a copy of s whose rate limit category matches the content of the request.
@@ -94,10 +103,15 @@ func (c class) rate(token int64) int64 {
 
 // reserveRate applies a rate limit to one request of the sender s. It returns how long the request
 // must wait, and false if the request must be rejected. The parameter rate is the rate limit of the
-// sender's access token. If it is 0, the member's limit per caller applies, which rejects requests
-// instead of delaying them. A request is delayed for at most half of the time until its deadline.
-// Otherwise it could time out during its execution, with an unknown outcome.
+// sender's access token. If it is 0, the member's limit per caller applies, which delays only the
+// requests that resume watches and leases. A token's request is delayed for at most half of the
+// time until its deadline. Otherwise it could time out during its execution, with an unknown
+// outcome.
 func (l *Limits) reserveRate(ctx context.Context, s sender, rate int64) (wait time.Duration, ok bool) {
+	if r := l.requestRate; rate == 0 && s.resumes && r.interval > 0 {
+		// Without a reservation, the caller's other requests could take each free place first.
+		return r.reserve(s.key, r.interval, r.burst, max(maxRateDelay, r.interval))
+	}
 	if rate == 0 {
 		wait = l.requestRate.take(s.key)
 		return wait, wait == 0

@@ -34,6 +34,15 @@ type waiter struct {
 // New returns a queue that runs calls with a total weight of capacity. A heavier call runs alone.
 func New(capacity int64) *Queue { return &Queue{capacity: capacity} }
 
+type startedKey struct{}
+
+// Started returns the context for the further steps of a call that has changed something. A queue
+// must not refuse them, because a refusal promises that nothing was done.
+func Started(ctx context.Context) context.Context { return context.WithValue(ctx, startedKey{}, true) }
+
+// HasStarted reports whether ctx comes from [Started].
+func HasStarted(ctx context.Context) bool { return ctx.Value(startedKey{}) != nil }
+
 // Resize changes the capacity. The calls that run continue.
 func (q *Queue) Resize(capacity int64) {
 	q.mu.Lock()
@@ -59,7 +68,7 @@ func (q *Queue) Enter(ctx context.Context, weight int64) error {
 	if q.TryEnter(weight) {
 		return nil
 	}
-	if q.isFullFor(ctx) {
+	if !HasStarted(ctx) && q.isFullFor(ctx) {
 		return ErrFull
 	}
 	return q.Wait(ctx, weight)
