@@ -110,7 +110,9 @@ func (s *server) overload(c call, collapse float64, concord string) {
 	best := max(before.rate, offer(s.t.Context(), clients, c, moreCallers, 0, usual).rate)
 	// Each of these callers sends at least one call per callTimeout.
 	callers := int(3 * best * callTimeout.Seconds())
+	stopBystander := s.startBystander()
 	during := offer(s.t.Context(), clients, c, callers, callTimeout, long)
+	stopBystander()
 	// The member must first read the abandoned calls that are still on their way.
 	after := offer(s.t.Context(), clients, c, fewClients, leaseTTL, usual)
 	checkLeases()

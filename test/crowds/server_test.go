@@ -22,26 +22,25 @@ var (
 	full    = flag.Bool("full", false, "send one crowd for each protocol, and let an overload last longer")
 )
 
-const (
-	memoryLimit = 256 << 20
-	// machineMemory is what the manual requires for this limit.
-	machineMemory = memoryLimit * 4 / 3
-)
+const memoryLimit = 256 << 20
 
 // A product is the program under test, or the one that it is compared with.
-type product struct{ name, program string }
+type product struct {
+	name, program string
+	memory        int64 // the limit of a member
+}
 
 func (p product) isEtcd() bool { return p.name == "etcd" }
 
 func products(t *testing.T) []product {
 	need.Long(t)
 	need.That(t, runtime.GOOS == "linux", "Linux")
-	all := []product{{"concord", *program}}
+	all := []product{{"concord", *program, memoryLimit}}
 	if *program == "" {
 		all[0].program = cluster.ConcordFor(t)
 	}
 	if *etcd != "" {
-		all = append(all, product{"etcd", *etcd})
+		all = append(all, product{"etcd", *etcd, memoryLimit})
 	}
 	return all
 }
@@ -61,7 +60,7 @@ func (p product) start(t *testing.T, size, cores int) *server {
 	home := t.TempDir()
 	s := &server{product: p, t: t, Cluster: cluster.NewFor(t, cluster.Config{Program: p.program, Size: size})}
 	for _, m := range s.Members {
-		m.Args = append(m.Args, "--memory-limit", fmt.Sprint(memoryLimit), "--dns-addr", "127.0.0.1:0")
+		m.Args = append(m.Args, "--memory-limit", fmt.Sprint(p.memory), "--dns-addr", "127.0.0.1:0")
 		if p.isEtcd() {
 			m.Args = s.EtcdArgs(m, "http", "http")
 		}
@@ -99,8 +98,9 @@ func (s *server) fault(format string, args ...any) {
 func (s *server) checkMemory() int64 {
 	peak, err := s.Members[0].Memory("VmHWM")
 	s.must(err)
+	machineMemory := s.memory * 4 / 3 // what the manual requires for this limit
 	if peak > machineMemory && !s.isEtcd() {
-		s.t.Errorf("the member has used %d MiB; its limit is %d MiB", peak>>20, memoryLimit>>20)
+		s.t.Errorf("the member has used %d MiB; its limit is %d MiB", peak>>20, s.memory>>20)
 	}
 	return peak >> 20
 }
@@ -123,14 +123,23 @@ const user, password = "root", "a password for all clients"
 // requireLogin turns on authentication, and gives all later clients one token.
 func (s *server) requireLogin() {
 	ctx := s.t.Context()
-	s.must(s.admin.post(ctx, "/v3/auth/user/add", object{"name": user, "password": password}, 0))
 	_ = s.admin.post(ctx, "/v3/auth/role/add", object{"name": "root"}, 0) // the role may exist
-	s.must(s.admin.post(ctx, "/v3/auth/user/grant", object{"user": user, "role": "root"}, 0))
+	s.addRoot(user)
 	s.must(s.admin.post(ctx, "/v3/auth/enable", object{}, 0))
-	login, err := pb.NewAuthClient(s.admin.grpc()).Authenticate(ctx, &pb.AuthenticateRequest{Name: user, Password: password})
-	s.must(err)
-	s.token = login.Token
+	s.token = s.logIn(user)
 	s.admin = s.newClient(nil)
+}
+
+// addRoot adds a user with the role root.
+func (s *server) addRoot(name string) {
+	s.must(s.admin.post(s.t.Context(), "/v3/auth/user/add", object{"name": name, "password": password}, 0))
+	s.must(s.admin.post(s.t.Context(), "/v3/auth/user/grant", object{"user": name, "role": "root"}, 0))
+}
+
+func (s *server) logIn(name string) (token string) {
+	login, err := pb.NewAuthClient(s.admin.grpc()).Authenticate(s.t.Context(), &pb.AuthenticateRequest{Name: name, Password: password})
+	s.must(err)
+	return login.Token
 }
 
 // registerService registers instances of the service web, and waits until DNS has them.

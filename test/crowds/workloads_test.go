@@ -93,6 +93,7 @@ func (w workload) run(t *testing.T, p product, calls []call) {
 	var refusals atomic.Int64
 	var failed failures
 	clients := make([]*client, w.clients)
+	stopBystander := s.startBystander()
 	began := time.Now()
 	for i := range clients {
 		c := s.newClient(shared)
@@ -104,6 +105,7 @@ func (w workload) run(t *testing.T, p product, calls []call) {
 	}
 	running.Wait()
 	took := time.Since(began).Round(100 * time.Millisecond)
+	stopBystander()
 	t.Logf("%v, %d refusals, %d failures, peak memory %d MiB", took, refusals.Load(), failed.total(), s.checkMemory())
 	failed.report(s)
 	s.checkConnections(clients)

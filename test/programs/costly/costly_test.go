@@ -59,6 +59,7 @@ func testCostlyClients(t *testing.T, cores int) {
 			m := startMember(t, concord, cores)
 			random := rand.New(rand.NewPCG(*seed, uint64(i)))
 			targets := slices.DeleteFunc(m.targets(), func(to target) bool { return to.isGRPC() != k.grpc })
+			stopBystander := m.startBystander()
 			m.sweep(random, k, targets)
 			crowds := 0
 			for _, to := range targets {
@@ -70,6 +71,7 @@ func testCostlyClients(t *testing.T, cores int) {
 			if crowds < len(k.crowded) {
 				t.Errorf("only %d of these routes exist: %v", crowds, k.crowded)
 			}
+			stopBystander()
 			m.checkReleased()
 			t.Logf("%d routes, %d responses, peak memory %d MiB", len(targets), m.responses.Load(), m.peak()>>20)
 		})

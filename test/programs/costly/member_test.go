@@ -2,6 +2,7 @@ package costly
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
@@ -15,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/concord-kv/concord/test/harness/bystander"
 	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
@@ -72,6 +74,22 @@ func startMember(t *testing.T, concord string, cores int) *member {
 	m.goroutines, err = m.countGoroutines(t.Context())
 	m.must(err)
 	return m
+}
+
+// startBystander starts a light client with its own user and address.
+func (m *member) startBystander() (stop func()) {
+	const user, password = "bystander", "a password for one client"
+	post := func(path, body string) string {
+		response, err := m.request(m.t.Context(), http.MethodPost, "/v3/auth/"+path, strings.NewReader(body))
+		m.must(err)
+		return response
+	}
+	credentials := fmt.Sprintf(`{"name":%q,"password":%q}`, user, password)
+	post("user/add", credentials)
+	post("user/grant", fmt.Sprintf(`{"user":%q,"role":"root"}`, user))
+	var login struct{ Token string }
+	m.must(json.Unmarshal([]byte(post("authenticate", credentials)), &login))
+	return bystander.Start(m.t, bystander.Config{Member: m.addr, From: "127.0.0.9", Token: login.Token, User: user, Password: password})
 }
 
 // peak returns the highest resident memory so far in bytes, or 0 if the process has ended.
