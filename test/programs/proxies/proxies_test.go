@@ -58,40 +58,66 @@ func (s *site) client(addr string, args ...string) (string, error) {
 }
 
 func newSite(t *testing.T) *site {
-	need.Root(t)
-	_, err := exec.LookPath("apt-get")
-	need.That(t, err == nil, "Debian")
-	s := &site{dir: t.TempDir(), program: cluster.ConcordFor(t), trust: &tls.Config{RootCAs: x509.NewCertPool()}}
-	s.keys = filepath.Join(s.dir, "keys")
-	must(t, cluster.UnpackDebian(t.Context(), []string{"haproxy", "nginx"}, s.dir))
-	must(t, s.concord("init", s.keys).Run())
-	must(t, os.WriteFile(s.keys+"/proxy.pem", []byte(read(t, s.keys+"/server.pem")+read(t, s.keys+"/server.key")), 0o600))
-	s.trust.RootCAs.AppendCertsFromPEM([]byte(read(t, s.keys+"/ca.pem")))
+	s := prepareSite(t)
 	member := cluster.StartFor(t, s.concord(
 		"serve", "--data-dir", s.dir+"/data", "--client-addr", "127.0.0.1:0", "--dns-addr", "off", "--tls-authority", s.keys))
+	var err error
 	s.member, err = member.WaitFor(regexp.MustCompile(` serves clients at \S*(127\.0\.0\.1:\d+)`))
 	must(t, err)
 	return s
 }
 
-// startProxy starts a proxy with its file from deploy, and returns its address. edits are pairs of
-// old and new texts.
-func (s *site) startProxy(t *testing.T, name string, edits ...string) string {
-	addr, dir := loopback.For(t), t.TempDir()
+// prepareSite creates the directory, and starts no member.
+func prepareSite(t *testing.T, packages ...string) *site {
+	need.Root(t)
+	_, err := exec.LookPath("apt-get")
+	need.That(t, err == nil, "Debian")
+	s := &site{dir: t.TempDir(), program: cluster.ConcordFor(t), trust: &tls.Config{RootCAs: x509.NewCertPool()}}
+	s.keys = filepath.Join(s.dir, "keys")
+	must(t, cluster.UnpackDebian(t.Context(), append(packages, "haproxy", "nginx"), s.dir))
+	must(t, s.concord("init", s.keys).Run())
+	must(t, os.WriteFile(s.keys+"/proxy.pem", []byte(read(t, s.keys+"/server.pem")+read(t, s.keys+"/server.key")), 0o600))
+	s.trust.RootCAs.AppendCertsFromPEM([]byte(read(t, s.keys+"/ca.pem")))
+	return s
+}
+
+// proxyCommand returns the command for a proxy with its file from deploy. name is haproxy, nginx or
+// nginx-tcp. edits are pairs of old and new texts.
+func (s *site) proxyCommand(t *testing.T, name string, edits ...string) *exec.Cmd {
+	dir := t.TempDir()
 	file := filepath.Join(dir, "config")
-	config, args := "global\n maxconn 100\n"+read(t, "../../../deploy/haproxy/members.cfg"), []string{"-db", "-f", file}
-	if name == "nginx" {
-		config = "daemon off; master_process off; pid pid; events {} http { access_log off;\n"
+	const nginxStart = "daemon off; master_process off; pid pid; events {}\n"
+	program, args := "nginx", []string{"-p", dir, "-c", file, "-e", "stderr"}
+	var config string
+	switch name {
+	case "haproxy":
+		program, args = name, []string{"-db", "-f", file}
+		config = "global\n maxconn 100\n" + read(t, "../../../deploy/haproxy/members.cfg")
+	case "nginx":
+		config = nginxStart + "http { access_log off;\n"
 		for _, kind := range []string{"client_body", "proxy", "fastcgi", "uwsgi", "scgi"} {
 			config += kind + "_temp_path " + kind + ";\n"
 		}
-		config, args = config+read(t, "../../../deploy/nginx/members.conf")+"}", []string{"-p", dir, "-c", file, "-e", "stderr"}
+		config += read(t, "../../../deploy/nginx/members.conf") + "}"
+	default:
+		module := filepath.Join(s.dir, "usr/lib/nginx/modules/ngx_stream_module.so")
+		config = "load_module " + module + ";\n" + nginxStart + read(t, "../../../deploy/nginx/members-tcp.conf")
 	}
-	config = regexp.MustCompile(`10\.0\.0\.\d:2379`).ReplaceAllString(config, s.member)
-	config = strings.NewReplacer(append(edits, "0.0.0.0:2379", addr, "/etc/"+name, s.keys)...).Replace(config)
+	config = strings.NewReplacer(append(edits, "/etc/"+program, s.keys)...).Replace(config)
 	must(t, os.WriteFile(file, []byte(config), 0o600))
-	cmd := exec.Command(filepath.Join(s.dir, "usr/sbin", name), args...)
+	cmd := exec.Command(filepath.Join(s.dir, "usr/sbin", program), args...)
 	cmd.Env = []string{cluster.DebianLibraries(s.dir)}
+	return cmd
+}
+
+// startProxy starts a proxy before the member of the site, and returns its address.
+func (s *site) startProxy(t *testing.T, name string, edits ...string) string {
+	addr := loopback.For(t)
+	edits = append(edits, "0.0.0.0:2379", addr)
+	for _, host := range memberHosts {
+		edits = append(edits, host+":2379", s.member)
+	}
+	cmd := s.proxyCommand(t, name, edits...)
 	proxy := cluster.StartFor(t, cmd)
 	t.Cleanup(proxy.Kill)
 	cluster.Until(t, "the proxy", func(context.Context) error {
