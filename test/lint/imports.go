@@ -38,7 +38,7 @@ var mayImport = map[string]string{
 	"internal/cluster":       helpers + "internal/cluster/channel",
 	"internal/state":         "kv",
 	"internal/state/auth":    "kv internal/layout/trust",
-	"internal/state/machine": "kv internal/layout/... internal/state/... internal/sys/bounds",
+	"internal/state/machine": "kv internal/layout/... internal/state/... internal/sys/bounds internal/sys/resources",
 	"internal/replica":       helpers + "internal/cluster/transport internal/replica/... internal/storage/...",
 	"internal/journal":       helpers + "kv internal/layout/... internal/state/... internal/storage/vfs",
 	"internal/backup": helpers + "kv observe internal/backup/... internal/journal internal/replica internal/replica/core " +

@@ -76,6 +76,7 @@ func (r *Receiver) wrap(service string, m grpc.StreamDesc, mayHold bool) grpc.St
 	handle, single := m.Handler, !m.ClientStreams
 	isUnary := mayHold || limits.WaitsForOthers(service, m.StreamName)
 	kind := limits.KindOf(service, m.StreamName)
+	isKeyCall := kind == limits.KeyCall && single && isUnary
 	m.ClientStreams = true
 	m.Handler = func(srv any, stream grpc.ServerStream) (err error) {
 		c := &call{ServerStream: stream, receiver: r, single: single, isUnary: isUnary, kind: kind, sequential: mayHold, mayHold: mayHold}
@@ -85,6 +86,11 @@ func (r *Receiver) wrap(service string, m grpc.StreamDesc, mayHold bool) grpc.St
 		p := parserOf(stream.Context())
 		if p != nil {
 			c.account = p.account
+		}
+		if p != nil && isKeyCall {
+			if err := p.account.CheckKeyCall(stream.Context()); err != nil {
+				return err // the call stays in the backlog
+			}
 		}
 		if p != nil && p.internals.countsQueues() {
 			c.parser, c.id = p, p.internals.streamID(stream.Context())

@@ -33,7 +33,7 @@
 //	large       2 x size; HTTP: 4 x     Requests      with the reply   it waits
 //	compressed  both sizes              Decompressed  with the reply   it waits
 //	arrived     size; HTTP: 4 x         the budget    with the reply   the rule
-//	running     12 KiB + size           the budget    with the reply   a key call waits
+//	running     12 KiB + size           the budget    with the reply   it waits, if it has the time
 //	kept        request, watch, waiter  the budget    when it ends     the rule
 //	elements    768 bytes each          elements      with the reply   it waits, if it has the time
 //	member      writes, long reads      its queues    when it is done  it waits, if it has the time

@@ -75,7 +75,7 @@ func (t *connTable) add(c *Account) {
 	c.usage.table = t
 	c.usage.lastCall.Store(c.id)
 	c.usage.bytes.Store(connMemory)
-	c.keyCalls = workqueue.New(math.MaxInt64)
+	c.keyCalls = workqueue.NewFront(math.MaxInt64)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.open[c.id] = c

@@ -35,6 +35,21 @@ func KindOf(service, method string) CallKind {
 	return OtherCall
 }
 
+// CheckKeyCall returns the status of a new key call that [Account.AdmitCall] would refuse at any
+// size, or nil. It counts nothing. This refusal is much cheaper, which leaves the CPU to the
+// admitted calls if a client repeats its calls without a pause.
+func (c *Account) CheckKeyCall(ctx context.Context) error {
+	mayBeAdmitted := c.hasFewCalls() || c.fits(CallMemory) && !c.keyCalls.IsFullFor(ctx)
+	if mayBeAdmitted {
+		return nil
+	}
+	if owner := c.owner.Load(); owner != nil {
+		owner.rejected.Add(1)
+	}
+	c.limits.limitReached("waiting", c.table.budget.Load())
+	return etcdapi.StatusOf(kv.ErrOverloaded)
+}
+
 // AdmitCall counts a gRPC call whose request of size bytes has arrived, and is not decoded yet. It
 // returns when the call may run. Its error is a gRPC status, and means that nothing was done.
 func (c *Account) AdmitCall(ctx context.Context, kind CallKind, size int64) (release func(), err error) {

@@ -16,6 +16,9 @@ var ErrFull = errors.New("workqueue: the queue is full")
 // for more than 3/4 of the time that it has left. Otherwise an overload would admit each call just
 // before its deadline, so that none would finish in time.
 type Queue struct {
+	// quarters is how much of its time a call may spend in the queue.
+	quarters time.Duration
+
 	mu       sync.Mutex
 	capacity int64
 	used     int64
@@ -32,7 +35,11 @@ type waiter struct {
 }
 
 // New returns a queue that runs calls with a total weight of capacity. A heavier call runs alone.
-func New(capacity int64) *Queue { return &Queue{capacity: capacity} }
+func New(capacity int64) *Queue { return &Queue{capacity: capacity, quarters: 3} }
+
+// NewFront is like New for a queue in front of other queues. A call may wait there for only 1/4 of
+// its time, because it has to wait again.
+func NewFront(capacity int64) *Queue { return &Queue{capacity: capacity, quarters: 1} }
 
 type startedKey struct{}
 
@@ -68,7 +75,7 @@ func (q *Queue) Enter(ctx context.Context, weight int64) error {
 	if q.TryEnter(weight) {
 		return nil
 	}
-	if !HasStarted(ctx) && q.isFullFor(ctx) {
+	if !HasStarted(ctx) && q.IsFullFor(ctx) {
 		return ErrFull
 	}
 	return q.Wait(ctx, weight)
@@ -110,8 +117,8 @@ func (q *Queue) Leave(weight int64) {
 
 func (q *Queue) fits(weight int64) bool { return q.used == 0 || q.used+weight <= q.capacity }
 
-// isFullFor reports whether a new call must be refused.
-func (q *Queue) isFullFor(ctx context.Context) bool {
+// IsFullFor reports whether a new call must be refused.
+func (q *Queue) IsFullFor(ctx context.Context) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	deadline, hasDeadline := ctx.Deadline()
@@ -126,7 +133,7 @@ func (q *Queue) isFullFor(ctx context.Context) bool {
 	if progress := q.served - oldest.served; progress > 0 && q.waiting > progress && waited > left/8 {
 		expected = time.Duration(float64(waited) * float64(q.waiting) / float64(progress))
 	}
-	return expected > left/4*3
+	return expected > left/4*q.quarters
 }
 
 // admit starts waiting calls while they fit. The caller holds q.mu.

@@ -135,3 +135,19 @@ func TestOrder(t *testing.T) {
 		}
 	})
 }
+
+func TestFrontQueueLeavesMostOfTheTimeToLaterOnes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		front, last := NewFront(1), New(1)
+		for _, q := range []*Queue{front, last} {
+			q.TryEnter(1)
+			go func() { _ = q.Wait(t.Context(), 1) }()
+		}
+		time.Sleep(time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+		defer cancel()
+		if !front.IsFullFor(ctx) || last.IsFullFor(ctx) {
+			t.Errorf("for a wait of half the time, the front queue is full: %v, and the other: %v", front.IsFullFor(ctx), last.IsFullFor(ctx))
+		}
+	})
+}

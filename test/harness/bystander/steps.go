@@ -140,7 +140,7 @@ func (b *bystander) httpSteps() []step {
 	}
 }
 
-// request sends an HTTP request. Unless want is empty, the first line of the response must match it.
+// request sends an HTTP request. Unless want is empty, the first line of its response must match.
 func (b *bystander) request(ctx context.Context, method, path string, body []byte, want string) error {
 	r, err := http.NewRequestWithContext(ctx, method, "http://"+b.Member+path, bytes.NewReader(body))
 	if err != nil {
