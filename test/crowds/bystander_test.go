@@ -55,7 +55,8 @@ func TestCarelessClients(t *testing.T) {
 			stops := []func(){s.startBystander()}
 			load.start(s)
 			if load.fewConns {
-				stops = append(stops, bystander.Start(t, bystander.Config{Member: s.Members[0].ClientAddr, From: "127.0.0.1", Token: s.token, Small: true}))
+				sibling := bystander.Config{Member: s.Members[0].ClientAddr, From: "127.0.0.1", Token: s.token, Small: true}
+				stops = append(stops, bystander.Start(t, sibling))
 			}
 			time.Sleep(3 * time.Second) // the duration of the load
 			for _, stop := range stops {
@@ -88,7 +89,8 @@ func (s *server) sendCalls(token string, n int, request *pb.RangeRequest) {
 
 func rangeHeader(token string) []byte {
 	fields := [][2]string{
-		{":method", "POST"}, {":scheme", "http"}, {":path", pb.KV_Range_FullMethodName}, {":authority", "x"}, {"content-type", "application/grpc"},
+		{":method", "POST"}, {":scheme", "http"}, {":path", pb.KV_Range_FullMethodName},
+		{":authority", "x"}, {"content-type", "application/grpc"},
 	}
 	if token != "" {
 		fields = append(fields, [2]string{"token", token})

@@ -147,7 +147,8 @@ func TestFrontQueueLeavesMostOfTheTimeToLaterOnes(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		defer cancel()
 		if !front.IsFullFor(ctx) || last.IsFullFor(ctx) {
-			t.Errorf("for a wait of half the time, the front queue is full: %v, and the other: %v", front.IsFullFor(ctx), last.IsFullFor(ctx))
+			t.Errorf("for a wait of half the time, the front queue is full: %v, and the other: %v",
+				front.IsFullFor(ctx), last.IsFullFor(ctx))
 		}
 	})
 }

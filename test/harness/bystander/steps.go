@@ -38,15 +38,21 @@ func (b *bystander) grpcSteps() []step {
 		{"grant", true, call(pb.Lease_LeaseGrant_FullMethodName, func(lease int64) proto.Message {
 			return &pb.LeaseGrantRequest{ID: lease, TTL: ttlSeconds}
 		})},
-		{"write", true, call(pb.KV_Put_FullMethodName, func(int64) proto.Message { return &pb.PutRequest{Key: []byte(key), Value: b.value} })},
-		{"read", true, call(pb.KV_Range_FullMethodName, func(int64) proto.Message { return &pb.RangeRequest{Key: []byte(key), KeysOnly: true} })},
+		{"write", true, call(pb.KV_Put_FullMethodName, func(int64) proto.Message {
+			return &pb.PutRequest{Key: []byte(key), Value: b.value}
+		})},
+		{"read", true, call(pb.KV_Range_FullMethodName, func(int64) proto.Message {
+			return &pb.RangeRequest{Key: []byte(key), KeysOnly: true}
+		})},
 		{"watch", false, b.watch},
 		{"renewal", true, b.renew},
 		{"lock", false, call("/v3lockpb.Lock/Lock", lockRequest)},
 		{login, false, call(pb.Auth_Authenticate_FullMethodName, func(int64) proto.Message {
 			return &pb.AuthenticateRequest{Name: b.User, Password: b.Password}
 		})},
-		{"revoke", true, call(pb.Lease_LeaseRevoke_FullMethodName, func(lease int64) proto.Message { return &pb.LeaseRevokeRequest{ID: lease} })},
+		{"revoke", true, call(pb.Lease_LeaseRevoke_FullMethodName, func(lease int64) proto.Message {
+			return &pb.LeaseRevokeRequest{ID: lease}
+		})},
 	}
 }
 

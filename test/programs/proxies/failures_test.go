@@ -179,7 +179,8 @@ func (n *network) connect(socket string) pb.KVClient {
 	dial := func(ctx context.Context, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "unix", socket)
 	}
-	conn, err := grpc.NewClient("passthrough:///127.0.0.1", grpc.WithTransportCredentials(credentials.NewTLS(n.trust)), grpc.WithContextDialer(dial))
+	conn, err := grpc.NewClient("passthrough:///127.0.0.1",
+		grpc.WithTransportCredentials(credentials.NewTLS(n.trust)), grpc.WithContextDialer(dial))
 	must(n.t, err)
 	n.t.Cleanup(func() { _ = conn.Close() })
 	keys := pb.NewKVClient(conn)
