@@ -10,7 +10,6 @@ import (
 	"github.com/concord-kv/concord/internal/api/etcdapi"
 	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/internal/api/grpcwrap"
-	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -18,19 +17,10 @@ import (
 // caller's rate limit allows the request.
 func (l *Limits) admitMessage(ctx context.Context, s sender) error {
 	s.requests.Add(1)
-	for {
-		own, _ := l.limitsOf(s)
-		if own.Suspended {
-			return etcdapi.StatusOf(l.reject(s, kv.ErrTokenSuspended))
-		}
-		wait, ok := l.reserveRate(ctx, s, own.Rate)
-		if wait > 0 && !retry.Sleep(ctx, wait) {
-			return etcdapi.StatusOf(context.Cause(ctx))
-		}
-		if ok {
-			return nil
-		}
+	if err := l.awaitRate(ctx, s); err != nil {
+		return etcdapi.StatusOf(err)
 	}
+	return nil
 }
 
 // unlimitedServices have no rate limit: monitoring must work when the member is overloaded.
@@ -51,11 +41,13 @@ func (l *Limits) limitUnary(service string, m *grpc.MethodDesc) {
 	metered, method := service == "etcdserverpb.KV" || service == "etcdserverpb.Lease", m.MethodName
 	writes, isProbe := method == "Put" || method == "Txn", strings.HasSuffix(method, "Status") // clients probe without credentials
 	l.NoteRight(method, etcdapi.RightOf(name))
-	waits := WaitsForOthers(service, method)
+	waits, resumes := WaitsForOthers(service, method), resumingMethods[name]
 	m.Handler = func(srv any, ctx context.Context, decode func(any) error, by grpc.UnaryServerInterceptor) (any, error) {
 		client := etcdapi.ClientOf(ctx)
 		s := l.identify(ctx, client)
 		s.class = class
+		s.resumes = resumes && client.Interface == gate.GRPC
+		l.assign(s)
 		// Wait for the rate limit before decoding the request, so that a large write holds no
 		// memory while it waits. The exception is a Range from a caller whose token has its own
 		// rate limit.
@@ -117,21 +109,34 @@ func (l *Limits) openStream(name string, serve func(grpc.ServerStream) error, st
 	client := etcdapi.ClientOf(stream.Context())
 	s := l.identify(stream.Context(), client)
 	s.class = methodClasses[name]
+	s.resumes = resumingMethods[name] && client.Interface == gate.GRPC
 	if _, err := l.admitRequest(stream.Context(), s); err != nil {
 		return etcdapi.StatusOf(err)
 	}
-	err := l.checkMemory(l.open.assign(client.Conn, s.caller), kv.ErrTooManyStreams)
+	err := l.awaitStream(stream.Context(), s)
 	if err == nil {
 		err = l.addStream(s)
 	}
+	if err != nil && stream.Context().Err() == nil {
+		err = l.reject(s, err)
+	}
 	if err != nil {
-		return etcdapi.StatusOf(l.reject(s, err))
+		return etcdapi.StatusOf(err)
 	}
 	defer s.streams.Add(-1)
 	if err = l.serveStream(stream.Context(), name, serve, l.LimitQueues(stream), s); err != nil {
 		l.failedCall(stream.Context(), path.Base(name), client, err)
 	}
 	return err
+}
+
+// awaitStream applies the rule for the memory of clients to a new stream, which is already counted.
+func (l *Limits) awaitStream(ctx context.Context, s sender) error {
+	c := l.assign(s)
+	if c != nil && s.from.Interface == gate.GRPC && c.hasFewCalls() {
+		return nil
+	}
+	return l.awaitShare(ctx, c, 0, kv.ErrTooManyStreams)
 }
 
 // ServeCalls serves a gRPC stream that carries many unary calls. The stream does not count towards
@@ -141,8 +146,10 @@ func (l *Limits) openStream(name string, serve func(grpc.ServerStream) error, st
 func (l *Limits) ServeCalls(name string, stream grpc.ServerStream, serve func(requests, responses grpc.ServerStream) error) error {
 	client := etcdapi.ClientOf(stream.Context())
 	s := l.identify(stream.Context(), client)
-	if err := l.checkMemory(l.open.assign(client.Conn, s.caller), kv.ErrTooManyStreams); err != nil {
-		return etcdapi.StatusOf(l.reject(s, err))
+	// The stream does not wait, because its client can send the calls separately.
+	if c := l.assign(s); c != nil && !c.hasFewCalls() && !c.fits(0) {
+		l.limitReached("memory", l.open.budget.Load())
+		return etcdapi.StatusOf(l.reject(s, kv.ErrOverloaded))
 	}
 	if err := stream.SendHeader(nil); err != nil {
 		return err
