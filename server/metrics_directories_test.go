@@ -12,7 +12,7 @@ import (
 	"github.com/concord-kv/concord/internal/backup/destination"
 	"github.com/concord-kv/concord/internal/backup/schedule"
 	"github.com/concord-kv/concord/internal/journal"
-	"github.com/concord-kv/concord/internal/member/backups"
+	membercore "github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/server"
 	"github.com/concord-kv/concord/test/harness/poll"
 )
@@ -37,7 +37,7 @@ func brokenDirectories(l *metricsWatcher) {
 	defer running.Wait()
 	defer cancel()
 	cfg := schedule.Config{Store: store, Interval: time.Hour, Logger: quiet, UploadInterval: 100 * time.Millisecond}
-	running.Go(func() { schedule.Run(ctx, backups.HostOf(n), cfg) })
+	running.Go(func() { schedule.Run(ctx, membercore.Of(n).Backups(), cfg) })
 	l.waitFor("concord_journal_errors_total", "concord_scheduled_backup_failing")
 	must(struct{}{}, os.Remove(backupDir))(l.T)
 	l.waitFor("concord_scheduled_backup_verified_timestamp_seconds", "concord_scheduled_backup_upload_timestamp_seconds")

@@ -39,15 +39,10 @@ func WithHost(ctx context.Context, h Host) context.Context {
 
 // Handle leads from a public type to its member, without adding an exported method to that type.
 // The type embeds a Handle, and thereby implements [Owner].
-type Handle struct {
-	backupHandle
-	node *Node
-}
-
-type backupHandle = backups.Handle
+type Handle struct{ node *Node }
 
 // NewHandle returns the handle of n.
-func NewHandle(n *Node) Handle { return Handle{backupHandle: n.Backups.Handle(), node: n} }
+func NewHandle(n *Node) Handle { return Handle{node: n} }
 
 func (h Handle) door() Door { return Door{node: h.node} }
 

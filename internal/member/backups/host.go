@@ -71,21 +71,6 @@ func (h *Host) LastRecovery() memberfile.Recovery {
 	return all[len(all)-1]
 }
 
-// Handle lets internal packages get the [Host] of a public type, without adding an exported method
-// to that type. The public type embeds a Handle, and thereby implements [Owner].
-type Handle struct{ host *Host }
-
-func (h Handle) backupHost() *Host { return h.host }
-
-// Handle returns the handle of h.
-func (h *Host) Handle() Handle { return Handle{host: h} }
-
-// Owner is a type that embeds a [Handle], such as concord.Node.
-type Owner interface{ backupHost() *Host }
-
-// HostOf returns the host of a member.
-func HostOf(node Owner) *Host { return node.backupHost() }
-
 // Snapshot returns a snapshot with all entries that were applied before the call.
 func (h *Host) Snapshot(ctx context.Context) (snapshot.Meta, error) { return h.Replica.Snapshot(ctx) }
 

@@ -18,7 +18,7 @@ import (
 	"github.com/concord-kv/concord/internal/backup/destination"
 	"github.com/concord-kv/concord/internal/backup/schedule"
 	"github.com/concord-kv/concord/internal/backup/series"
-	"github.com/concord-kv/concord/internal/member/backups"
+	membercore "github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/virtual"
@@ -89,7 +89,7 @@ func TestCostlyNumbersOfRestorePrecisionAfterOutage(t *testing.T) {
 		cfg := schedule.Config{Store: store, Interval: 24 * time.Hour, Logger: slog.New(slog.DiscardHandler)}
 		var running sync.WaitGroup
 		t.Cleanup(running.Wait)
-		running.Go(func() { schedule.Run(t.Context(), backups.HostOf(m.node), cfg) })
+		running.Go(func() { schedule.Run(t.Context(), membercore.Of(m.node).Backups(), cfg) })
 		time.Sleep(time.Minute + 500*time.Millisecond)
 
 		store.down.Store(true)
