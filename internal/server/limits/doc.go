@@ -40,5 +40,8 @@
 //	result      2 x size; gateway: 10x  Results       after the reply  it waits, without a result
 //	unread      queued messages         the budget    when it is sent  connections are closed
 //
+// A call "has the time" if it would, at the recent speed of the queue, wait for at most three
+// quarters of the time until its deadline; behind the calls of its own connection, one quarter.
+//
 // A request is large above [LargeMessage], and then skips the stages "arrived" and "running".
 package limits
