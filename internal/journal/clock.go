@@ -15,9 +15,9 @@ import (
 // the two, the offset, therefore only grows. If it falls from one record to a later one, then the
 // first clock was ahead or the second one was behind. The present clock helps to decide which.
 //
-// A clock that is behind by less than the preceding outage lets the offset grow, like two shorter
-// outages with correct clocks, so the records cannot show it. Only a member that was running at
-// the time knows better; see [Now.Age].
+// An error that is shorter than an outage next to it lets the offset grow, like two shorter outages
+// with correct clocks, so the records cannot show it. A member that was running at the time can
+// still notice a clock that was ahead; see [Now.MinAge].
 
 const (
 	// clockTolerance is the largest error of a wall clock that is ignored, in milliseconds.
@@ -30,9 +30,9 @@ const (
 type Now struct {
 	Wall    time.Time
 	Cluster kv.Time
-	// Age returns how long ago a record was written, if this member has measured that without a
-	// wall clock. It can be nil.
-	Age func(machine.Mark) (_ time.Duration, measured bool)
+	// MinAge returns a lower bound for the age of a record, if this member has measured one without
+	// a wall clock. A member that was delayed or frozen measures too little. It can be nil.
+	MinAge func(machine.Mark) (_ time.Duration, measured bool)
 	// Trusted is true if the times of all records count as correct.
 	Trusted bool
 }
@@ -54,15 +54,15 @@ type timeline struct {
 	marks  []machine.Mark // oldest first
 	ofKeys []machine.Mark // the marks without those of administrative changes, in any order
 	now    machine.Mark
-	age    func(machine.Mark) (time.Duration, bool) // can be nil
+	minAge func(machine.Mark) (time.Duration, bool) // can be nil
 }
 
 // timeline returns a timeline that includes the records of keys around a revision. It reads only
 // those blocks, and the blocks in which the offset changes.
 func (s *snapshot) timeline(ctx context.Context, around kv.Revision, now Now) (*timeline, error) {
-	l := &timeline{now: machine.Mark{Wall: now.Wall.UnixMilli(), Time: now.Cluster}, age: now.Age}
+	l := &timeline{now: machine.Mark{Wall: now.Wall.UnixMilli(), Time: now.Cluster}, minAge: now.MinAge}
 	if now.Trusted {
-		l.age = nil
+		l.minAge = nil
 		return l, nil
 	}
 	for series := range machine.SeriesCount {
@@ -152,32 +152,30 @@ func (l *timeline) split(m machine.Mark) (earlier, later []machine.Mark) {
 	return l.marks[:i], l.marks[i:]
 }
 
-// checkAge returns an error if the measured age of the record m contradicts its time, and puts it
-// on the other side of t.
+// checkAge returns an error if the measured age of the record m, whose time is after t, shows that
+// it was written before t. The opposite case has no such check, because a delay of this member
+// looks like a clock that was behind.
 func (l *timeline) checkAge(m machine.Mark, t int64) error {
-	if l.age == nil {
+	if l.minAge == nil {
 		return nil
 	}
-	age, measured := l.age(m)
+	age, measured := l.minAge(m)
 	if !measured {
 		return nil
 	}
-	written := l.now.Wall - age.Milliseconds()
-	isMisdated := max(written-m.Wall, m.Wall-written) > clockTolerance+age.Milliseconds()/driftDivisor
-	changesSide := (written <= t) != (m.Wall <= t)
-	if !isMisdated || !changesSide {
+	latest := l.now.Wall - age.Milliseconds()
+	wasAhead := m.Wall-latest > clockTolerance+age.Milliseconds()/driftDivisor
+	changesSide := latest <= t && t < m.Wall
+	if !wasAhead || !changesSide {
 		return nil
 	}
 	return kv.Errorf(kv.FailedPrecondition, "the times in the history are unreliable: revision %d is dated %s, "+
-		"but by the clock of this member it was written at %s", m.Revision, timeText(m.Wall), timeText(written))
+		"but by the clock of this member it already existed at %s", m.Revision, timeText(m.Wall), timeText(latest))
 }
 
 // checkBefore returns an error if the record m, whose time is not after t, may have been written
 // after t by a clock that was behind.
 func (l *timeline) checkBefore(m machine.Mark, t int64) error {
-	if err := l.checkAge(m, t); err != nil {
-		return err
-	}
 	confirmed := !exceeds(l.now, m)
 	latestPossible := int64(m.Time) + offset(l.now)
 	if confirmed || latestPossible <= t {

@@ -50,18 +50,21 @@ func TestTimesUnderWrongClock(t *testing.T) {
 }
 
 // The records of these cases could stem from correct clocks and other outages.
-func TestMeasuredAgeRevealsHiddenErrors(t *testing.T) {
+func TestMeasuredAgeRevealsOnlyClockThatWasAhead(t *testing.T) {
 	const minute, hour = 60_000, 3600_000
-	type phase struct{ outage, skew int64 }
+	type phase struct {
+		outage, skew int64
+		delay        time.Duration // until the member receives the records
+	}
 	for name, phases := range map[string][]phase{
-		"correct clocks":               {{}, {outage: 9 * hour}, {outage: hour}},
-		"behind from the first record": {{skew: -8 * hour}, {}},
-		"behind after an outage":       {{}, {outage: 9 * hour, skew: -8 * hour}, {}},
-		"ahead before an outage":       {{}, {skew: 8 * hour}, {outage: 9 * hour}},
+		"correct clocks":         {{}, {outage: 9 * hour}, {outage: hour}},
+		"a delayed member":       {{}, {delay: 10 * time.Minute}, {}},
+		"ahead before an outage": {{}, {skew: 8 * hour}, {outage: 9 * hour}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := newCluster(t, 1)
 			written := map[kv.Revision]time.Time{}
+			received := map[kv.Revision]time.Time{}
 			for _, p := range phases {
 				c.outages += p.outage
 				c.skew = p.skew
@@ -69,11 +72,12 @@ func TestMeasuredAgeRevealsHiddenErrors(t *testing.T) {
 					c.now += 5 * minute
 					c.txn(put("key", fmt.Sprint(c.now)))
 					written[c.revision()] = c.present().Wall
+					received[c.revision()] = c.present().Wall.Add(p.delay)
 				}
 			}
 			now := c.present()
-			now.Age = func(m machine.Mark) (time.Duration, bool) {
-				at, measured := written[m.Revision]
+			now.MinAge = func(m machine.Mark) (time.Duration, bool) {
+				at, measured := received[m.Revision]
 				return now.Wall.Sub(at), measured
 			}
 			hasWrongClock := slices.ContainsFunc(phases, func(p phase) bool { return p.skew != 0 })

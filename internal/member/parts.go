@@ -179,7 +179,7 @@ func (n *Node) recoveries() []memberfile.Recovery {
 func (n *Node) journalHost() journaling.Host {
 	return journaling.Host{
 		TrustsClocks: n.cfg.Hooks.AdvancesTime,
-		Age:          func(m machine.Mark) (time.Duration, bool) { return n.timeline.age(m) },
+		MinAge:       func(m machine.Mark) (time.Duration, bool) { return n.timeline.minAge(m) },
 		CheckClock:   func(ctx context.Context) error { return n.Reporter.CheckClock(ctx) },
 
 		ID: n.id, Dir: n.cfg.Dir, Files: n.cfg.Hooks.Files, Limits: n.cfg.Limits, Log: n.log, WAL: n.wal, Done: n.done,

@@ -108,8 +108,8 @@ func (l *timeline) localTime() kv.Time {
 	return kv.Time((time.Since(l.opened) + suspend.Total()).Milliseconds())
 }
 
-// age implements [journal.Now.Age] for the terms in which this member has seen a new entry.
-func (l *timeline) age(m machine.Mark) (_ time.Duration, measured bool) {
+// minAge implements [journal.Now.MinAge] for the terms in which this member has seen a new entry.
+func (l *timeline) minAge(m machine.Mark) (_ time.Duration, measured bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, term := range slices.Backward(l.terms) {

@@ -183,7 +183,8 @@ func TestWrongClocks(t *testing.T) {
 	}
 }
 
-// No record shows a step back if the clock was behind from the start.
+// No record shows a step back if the clock was behind from the start. Only the other voters can
+// contradict the leader, until its clock is corrected.
 func TestClockBehindFromTheStart(t *testing.T) {
 	f := newFixture(t, -8*time.Hour)
 	leader, follower := f.roles(t)
@@ -197,13 +198,11 @@ func TestClockBehindFromTheStart(t *testing.T) {
 	if _, body := f.send(t, leader, http.MethodGet, "/v1/history/revision?at="+first, ""); !strings.Contains(body, "clock") {
 		t.Errorf("the leader has trusted its own clock: %s", body)
 	}
-	f.checkHTTP(t, follower, "key", first, "first")
 
 	f.setClock(t, leader.Name, 0)
 	after := f.put(t, leader, "key", "after")
 	f.put(t, leader, "key", "last")
 	for _, m := range f.Members {
-		f.checkRead(t, m, "key", first, "first")
 		if got := f.ok(t, m, "get", "key", "--at", after); got != "after" {
 			t.Errorf("%s: got %q for a time after the correction", m.Name, got)
 		}
@@ -215,6 +214,29 @@ func TestClockBehindFromTheStart(t *testing.T) {
 		t.Errorf("got %d and %q while a follower is paused", status, body)
 	}
 	must(t, follower.Resume())
+}
+
+// All clocks are correct. A follower receives an election and two writes more than a minute late.
+func TestDelayedFollowerRefusesNoRead(t *testing.T) {
+	f := newFixture(t, 0)
+	leader, follower := f.roles(t)
+	f.put(t, follower, "key", "before")
+	must(t, follower.Pause())
+	for _, m := range f.Others(leader) {
+		if m != follower {
+			f.ok(t, leader, "cluster", "move-leader", m.Name)
+		}
+	}
+	first := f.put(t, leader, "key", "first")
+	f.put(t, leader, "key", "second")
+	time.Sleep(70 * time.Second) // longer than the tolerance for clocks
+	must(t, follower.Resume())
+
+	for _, m := range f.Members {
+		if got := f.ok(t, m, "get", "key", "--at", first); got != "first" {
+			t.Errorf("%s: got %q, want the first value", m.Name, got)
+		}
+	}
 }
 
 // testEpisode works with the cluster while one clock is wrong, and checks the results after the
