@@ -35,6 +35,8 @@ type rollout struct {
 	// unproven is true if an application named in --undo-if has not accepted the old configuration.
 	// An undo might then restore a configuration that does not work.
 	unproven bool
+	// lastApplied is [apply.Plan.LastApplied] from before the change.
+	lastApplied kv.Revision
 }
 
 const pollReaders = 250 * time.Millisecond
@@ -46,8 +48,6 @@ type seenReader struct {
 	takesTurns bool
 	// isNew is true if the reader has appeared later than the first ones.
 	isNew bool
-	// isTaken is true if the reader already counts as the successor of one of the first ones.
-	isTaken bool
 }
 
 // update records the newest report of the reader.
@@ -106,6 +106,7 @@ func startRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *ap
 	if err != nil {
 		return nil, err
 	}
+	r.lastApplied = p.LastApplied()
 	if len(p.Changes) == 0 {
 		if err := p.LoadDeletions(ctx, c); err != nil {
 			return nil, fmt.Errorf("read the keys that the last change has deleted: %w", err)
@@ -285,14 +286,14 @@ func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) ve
 			rejecting[reader.Name] = true
 		}
 	}
-	successors := slices.Clone(r.readers)
 	for _, reader := range r.readers {
 		needed := reader.newestOf(versions)
 		problem := "has not accepted the change"
 		canUndo := needed == int64(written) && r.selects(reader)
-		// After a write, a reader that has accepted it can only wait for a later change.
-		isBehind := reader.Revision < needed || written == 0 && report.OwesVerdict(&reader.ConfigReader)
-		successor := findSuccessor(successors, reader, needed)
+		// The last change may have deleted keys that are missing from versions. A reader that has
+		// accepted that change can only owe the verdict on a later one.
+		mayOweDeletion := written == 0 && reader.Revision < int64(r.lastApplied) && report.OwesVerdict(&reader.ConfigReader)
+		isBehind := reader.Revision < needed || mayOweDeletion
 		switch {
 		case needed == 0:
 			continue
@@ -314,11 +315,7 @@ func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) ve
 			continue
 		case reader.Ended: // the program has exited because it rejected an earlier change
 			continue
-		case successor >= 0:
-			// A new process replaces one of the first instances, and its own failed starts.
-			if successors[successor].isNew && !reader.isNew {
-				successors[successor].isTaken = true
-			}
+		case reader.gone && r.hasSuccessor(reader, needed):
 			continue
 		case !reader.gone && report.IsWaiting(&reader.ConfigReader):
 			v.waiting++
@@ -343,18 +340,12 @@ func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) ve
 	return v
 }
 
-// findSuccessor returns the index of the candidate in which an application that has disappeared is
-// running again on the same host, or -1. Its configuration must be at least as new as the given
-// revision.
-func findSuccessor(candidates []seenReader, gone seenReader, revision int64) int {
-	if !gone.gone {
-		return -1
-	}
+// hasSuccessor reports whether an application that has disappeared is running again on the same
+// host. Its configuration must be at least as new as the given revision. One process can replace
+// several reports, because each start in a crash loop leaves one.
+func (r *rollout) hasSuccessor(gone seenReader, revision int64) bool {
 	host, _, _ := strings.Cut(gone.Instance, ",")
-	return slices.IndexFunc(candidates, func(s seenReader) bool {
-		if s.isTaken && !gone.isNew {
-			return false
-		}
+	return slices.ContainsFunc(r.readers, func(s seenReader) bool {
 		// A value can kill one instance after the other, and a survivor says nothing about those.
 		if (gone.takesTurns || s.takesTurns) && !s.isNew {
 			return false

@@ -65,7 +65,7 @@ func TestRejectionEndsTheWaitForTurnsOfItsProgram(t *testing.T) {
 
 // After a deletion, no key is newer than the revision of the reader.
 func TestRepetitionWaitsFromTheQueueUntilTheVerdict(t *testing.T) {
-	r := rollout{applyOptions: &applyOptions{}, readers: make([]seenReader, 1)}
+	r := rollout{applyOptions: &applyOptions{}, readers: make([]seenReader, 1), lastApplied: 7}
 	for _, step := range []struct {
 		name     string
 		revision int64
@@ -75,6 +75,8 @@ func TestRepetitionWaitsFromTheQueueUntilTheVerdict(t *testing.T) {
 		{"waiting", 5, report.WaitingReason, 0},
 		{"settling", 5, report.SettlingReason, 0},
 		{"settled", 9, "", 1},
+		{"waiting with other keys", 9, report.WaitingReason, 1},
+		{"settling with other keys", 9, report.SettlingReason, 1},
 	} {
 		r.readers[0].update(&kv.ConfigReader{Name: "web", Prefixes: []string{"a/"}, Revision: step.revision, Reason: step.reason})
 		v := r.judge(map[string]kv.Revision{"a/n": 3}, 0)
@@ -112,7 +114,7 @@ func TestInstanceThatTakesTurnsIsNoSuccessor(t *testing.T) {
 	}
 }
 
-func TestNewInstanceReplacesOnlyOneDeadOne(t *testing.T) {
+func TestNewInstanceEndsCrashLoop(t *testing.T) {
 	const written = 7
 	instance := kv.ConfigReader{Name: "web", Instance: "host, pid 1", Prefixes: []string{"a/"}, Revision: 1}
 	dead := seenReader{ConfigReader: instance, gone: true}
@@ -123,8 +125,8 @@ func TestNewInstanceReplacesOnlyOneDeadOne(t *testing.T) {
 		readers []seenReader
 		missing int
 	}{
-		"one new start":    {readers: []seenReader{dead, dead, started}, missing: 1},
-		"two new starts":   {readers: []seenReader{dead, dead, started, started}},
+		"no new start":     {readers: []seenReader{dead, dead, dead}, missing: 3},
+		"one new start":    {readers: []seenReader{dead, dead, dead, started}},
 		"a second attempt": {readers: []seenReader{dead, failedStart, started}},
 	} {
 		r := rollout{applyOptions: &applyOptions{}, readers: c.readers}
