@@ -59,37 +59,24 @@ func (s *Series) Expired(r Retention, interval time.Duration, term uint64) (name
 // The backups must be sorted, newest first.
 //
 // The times of the backups are no proof of their age, because a clock that jumps ahead looks like
-// time that has passed. The longest step between two backups therefore does not count.
+// time that has passed. A step between two backups therefore counts as at most one interval in
+// either direction, so that each jump and its correction cancel each other. The longest step does
+// not count, because its correction may be still to come.
 func oldestBase(verified []Object, all, interval time.Duration) (base int) {
-	ages := make([]time.Duration, len(verified))
-	var longest time.Duration
-	last := len(verified) - 1
-	for i := range verified {
-		if ages[i]-longest < all {
-			base = min(i+1, last)
+	var age, longest time.Duration
+	for i := range len(verified) - 1 {
+		if age-longest < all {
+			base = i + 1
 		}
-		if i == last {
-			break
-		}
-		newer := successor(verified, i+1)
-		// A step counts as at most two intervals in either direction. A jump of the clock and its
-		// correction then cancel each other, and an outage does not use up the period.
-		step := min(max(verified[newer].To.Sub(verified[i+1].To), -2*interval), 2*interval)
-		ages[i+1] = ages[newer] + step
+		step := verified[i].To.Sub(verified[i+1].To)
+		step = min(max(step, -interval), interval)
+		age += step
 		longest = max(longest, step)
 	}
-	return base
-}
-
-// successor returns the position of the backup that follows verified[i]. It skips backups with an
-// earlier time, unless there are only such backups.
-func successor(verified []Object, i int) int {
-	for newer := i - 1; newer >= 0; newer-- {
-		if !verified[newer].To.Before(verified[i].To) {
-			return newer
-		}
+	if age-longest < all {
+		return len(verified) - 1
 	}
-	return i - 1
+	return base
 }
 
 // clockJumps returns how many of the dates of the backups may come from a wrong clock. A clock that

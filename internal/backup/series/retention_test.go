@@ -1,6 +1,7 @@
 package series
 
 import (
+	"math/rand/v2"
 	"slices"
 	"testing"
 	"time"
@@ -52,5 +53,42 @@ func TestOldestBackupSurvivesJumpsInBothDirections(t *testing.T) {
 	s := &Series{Fulls: []Object{fullAt(1, 0), fullAt(2, -8*time.Hour), fullAt(3, time.Second), fullAt(4, 8*time.Hour)}}
 	if expired := s.Expired(Retention{All: 90 * time.Minute}, time.Hour, 2); len(expired) > 0 {
 		t.Errorf("got the expired objects %q, want none", expired)
+	}
+}
+
+// The clock jumps up to four times, and is corrected after each jump.
+func TestRandomJumpsDeleteNoBackupEarly(t *testing.T) {
+	const interval, day = 6 * time.Hour, 24 * time.Hour
+	r := Retention{All: 3 * day, Daily: 7}
+	skews := []time.Duration{-9000 * day, -2 * day, -8 * time.Hour, -2 * time.Hour, 2 * time.Hour, 8 * time.Hour, 2 * day, 3000 * day}
+	for seed := range uint64(400) {
+		random := rand.New(rand.NewPCG(seed, 1))
+		var fulls []Object
+		var stored []time.Duration // the correct time of each backup, by its index minus 1
+		var now time.Duration
+		store := func(count int, pause, skew time.Duration) {
+			for range count {
+				now += pause
+				stored = append(stored, now)
+				fulls = append(fulls, fullAt(uint64(len(stored)), now+skew))
+				expired := (&Series{Fulls: fulls}).Expired(r, interval, 2)
+				fulls = slices.DeleteFunc(fulls, func(o Object) bool {
+					isExpired := len(expired) > 0 && slices.Contains(expired, o.Name())
+					if age := now - stored[o.Last-1]; isExpired && age < r.All {
+						t.Fatalf("seed %d: a backup has expired after %v, want at least %v", seed, age, r.All)
+					}
+					return isExpired
+				})
+			}
+		}
+		store(16, interval, 0)
+		for range 1 + seed%4 {
+			skew := skews[random.IntN(len(skews))]
+			store(1, time.Minute, skew)
+			store(random.IntN(6), interval, skew)
+			store(1, time.Minute, 0)
+			store(random.IntN(3), interval, 0)
+		}
+		store(14, interval, 0)
 	}
 }
