@@ -78,13 +78,15 @@ func (n *Node) diskUse() int64 {
 // logHeadroom is the free space that the log needs for its next two files, in bytes.
 const logHeadroom = 34 << 20
 
-// diskIsLow reports whether the next snapshot and the next files of the log would fill the disk,
-// and a removal of old files can prevent that. A snapshot that does not fit would only fill it.
-func (n *Node) diskIsLow(takesSnapshot bool) bool {
+// snapshotSpace reports whether the next snapshot fits on the disk, and whether it would leave too
+// little space for the next files of the log.
+func (n *Node) snapshotSpace() (fits, isLow bool) {
 	size, free := stats.Space(n.cfg.Hooks.Files, n.cfg.Dir)
+	if size <= 0 {
+		return true, false
+	}
 	snapshot := journaling.SnapshotSize(n.machine)
-	canRemove := !takesSnapshot || snapshot < free
-	return size > 0 && free < snapshot+logHeadroom && canRemove
+	return snapshot < free, free < snapshot+logHeadroom
 }
 
 // limitDiskUse removes old files if the disk is nearly full, or if they use too much space: first
@@ -109,8 +111,13 @@ func (n *Node) limitDiskUse(ctx context.Context) error {
 		takesSnapshot := len(n.snapshots.List()) < 2
 		mayTry := !time.Now().Before(notBefore) || data < dataAtFailure/2
 		_, journalTooLarge := n.journal.Limit()
-		needsSpace := journalTooLarge || n.wal.DiskFull() || used > n.maxDiskUse() || hasObsoleteLog && n.diskIsLow(takesSnapshot)
-		if needsSpace && mayTry {
+		snapshotFits, diskIsLow := n.snapshotSpace()
+		diskIsFull := n.wal.DiskFull()
+		needsSpace := journalTooLarge || diskIsFull || used > n.maxDiskUse() || hasObsoleteLog && diskIsLow
+		// A snapshot that does not fit would only fill the disk. If the disk is full already, the
+		// member tries anyway: the size is an estimate, and only a snapshot can release the log.
+		canRemove := !takesSnapshot || snapshotFits || diskIsFull
+		if needsSpace && canRemove && mayTry {
 			began := time.Now()
 			err := n.replica.FreeDiskSpace(ctx)
 			if err != nil {

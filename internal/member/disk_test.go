@@ -2,6 +2,7 @@ package member
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"strings"
@@ -89,30 +90,40 @@ func TestSmallDiskKeepsTheHistoryInsteadOfObsoleteLog(t *testing.T) {
 	})
 }
 
-// Each attempt would fill the disk, also for other programs.
+// Each attempt would fill the disk, also for other programs. A journal that exceeds its budget is
+// another reason to remove old files.
 func TestLowDiskStartsNoSnapshotThatCannotFit(t *testing.T) {
-	virtualTime(t, func(t *testing.T) {
-		var snapshotWrites atomic.Int64
-		files := &vfs.Mem{Capacity: 400 << 20, Hook: func(op vfs.Op) error {
-			if op.Kind == vfs.OpWrite && strings.Contains(op.Name, "snap") {
-				snapshotWrites.Add(1)
-			}
-			return nil
-		}}
-		n := open(t, "/data", withFS(files), withDefaultLogFiles)
-		for i := range 80 {
-			_, err := kv.Put(t.Context(), n, fmt.Sprint(i), make([]byte, 512<<10))
-			checkErr(t, "put", err, nil)
+	for name, history := range map[string]bool{"obsolete log": false, "large journal": true} {
+		t.Run(name, func(t *testing.T) {
+			virtualTime(t, func(t *testing.T) { testLowDisk(t, history) })
+		})
+	}
+}
+
+func testLowDisk(t *testing.T, history bool) {
+	var snapshotWrites atomic.Int64
+	files := &vfs.Mem{Capacity: 200 << 20, Hook: func(op vfs.Op) error {
+		if op.Kind == vfs.OpWrite && strings.Contains(op.Name, "snap") {
+			snapshotWrites.Add(1)
 		}
-		time.Sleep(time.Second)
-		snapshotWrites.Store(0)
-		size, free := files.Space()
-		files.Resize(size - free + 30<<20)
-		time.Sleep(10 * time.Second)
-		if got := snapshotWrites.Load(); got > 0 {
-			t.Errorf("got %d writes to snapshots of 40 MiB with 30 MiB of free space, want none", got)
-		}
-	})
+		return nil
+	}}
+	n := open(t, "/data", withFS(files), withDefaultLogFiles, func(c *Config) { c.History = history })
+	for i := range 800 {
+		value := make([]byte, 50<<10)
+		rand.Read(value)
+		_, err := kv.Put(t.Context(), n, fmt.Sprint(i), value)
+		checkErr(t, "put", err, nil)
+		time.Sleep(time.Millisecond)
+	}
+	time.Sleep(time.Second)
+	snapshotWrites.Store(0)
+	files.Resize(files.Used() + 10<<20) // the journal can free at most 20 MiB more
+	time.Sleep(10 * time.Second)
+	if got := snapshotWrites.Load(); got > 0 {
+		t.Errorf("got %d writes to snapshots of 40 MiB with at most 30 MiB of free space, want none", got)
+	}
+	mustPut(t, n, "after")
 }
 
 // TestFollowerWithFullDisk checks that the other members accept puts while the disk of a follower

@@ -253,7 +253,7 @@ const (
 // tenth of the file system, and leaves space for the next snapshot and for the log.
 func (s *Service) journalSpace() journal.Space {
 	d := journalDisk{journal: s.journal.Stats().Bytes, snapshot: SnapshotSize(s.machine), logFull: s.host.WAL.DiskFull()}
-	d.size, d.free = stats.DiskSpace(s.host.Dir)
+	d.size, d.free = stats.Space(s.host.Files, s.host.Dir)
 	return d.space()
 }
 
