@@ -24,6 +24,7 @@ func TestRepeatedRemovalRevokesTokens(t *testing.T) {
 	s.check(n2.process.Terminate())
 	s.saveSecret("operator", do(0, "", "token create --role concord:cluster"))
 	do(0, "may still be valid", "cluster remove n2 --token-file operator")
+	do(0, "", "cluster add 127.0.0.1:1 --name n3") // never starts, and so has no tokens
 
 	do(3, "(?s)Revoked its tokens: machine-n2.*member not found", "cluster remove n2")
 	n1.root(3, "", "token", "revoke", "machine-n2")

@@ -111,7 +111,8 @@ func completeRemoval(
 	}
 	// Tokens keep the former name of a renamed machine, which then has none under its own.
 	for _, m := range members {
-		if len(cmdutil.CredentialsOf(m.Name, all)) == 0 {
+		hasStarted := m.Version != "" || len(m.ClientAddrs) > 0 // 'cluster add' can set the name
+		if hasStarted && len(cmdutil.CredentialsOf(m.Name, all)) == 0 {
 			return usererr.WithHint(notFound, fmt.Sprintf("The tokens %s remain, because %s may use them under a new name. "+
 				"If no member does, run: %s", cmdutil.NameList(cmdutil.TokenNames(tokens)), quote.OneLine(memberLabel(&m)),
 				env.CommandLine("token", "revoke", "--machine", name)))
