@@ -93,10 +93,9 @@ func NewDumpCommand(std cmdutil.Streams) *cobra.Command {
 	return cmd
 }
 
-// spareMember prepares this process to share the memory limit of a small member, as it does under
-// 'kubectl exec'. A file format needs several times the size of the values, because the command
-// parses its own output to verify it. If memory runs out, Linux then kills this process instead of
-// the member.
+// spareMember prepares this process to share the memory limit of a small member. A file format
+// needs several times the size of the values, because the command parses its own output to verify
+// it. If memory runs out, Linux then kills this process first, unless it kills the whole group.
 func spareMember() (restore func()) {
 	if score, err := os.OpenFile("/proc/self/oom_score_adj", os.O_WRONLY, 0); err == nil { // only on Linux
 		_, _ = score.WriteString("1000") // any process may raise its score

@@ -65,8 +65,8 @@ type Options struct {
 	CatchUpBytes int64
 	// LogHold, if not nil, names entries that are retained like those for a slow follower.
 	LogHold LogHold
-	// OnlyKeepsTime, if not nil, reports whether a command changes no data, such as the renewal of
-	// a lease. The commit of such a command waits longer for the next write of the log.
+	// OnlyKeepsTime, if not nil, reports whether a command only advances the time or renews leases.
+	// The commit of such a command waits longer for the next write of the log.
 	OnlyKeepsTime func(command []byte) bool
 }
 
