@@ -253,7 +253,9 @@ func (e *endpoint) notSent(err error) error {
 	return failure
 }
 
-func (e *endpoint) isInHandshake() bool { return e.isConnecting() && e.conn.Load().socketOpened.Load() != nil }
+func (e *endpoint) isInHandshake() bool {
+	return e.isConnecting() && e.conn.Load().socketOpened.Load() != nil
+}
 
 // connect opens a network connection to e, and records the result in e.dialError. If the address of
 // e came from the member list, connect first verifies that the expected member responds there.
