@@ -16,8 +16,8 @@ import (
 // first clock was ahead or the second one was behind. The present clock helps to decide which.
 //
 // An error that is shorter than an outage next to it lets the offset grow, like two shorter outages
-// with correct clocks, so the records cannot show it. A member that was running at the time can
-// still notice a clock that was ahead; see [Now.MinAge].
+// with correct clocks, so the records cannot show it. A member's own measurements would not help:
+// its delays, and a frozen leader, look like wrong clocks too.
 
 const (
 	// clockTolerance is the largest error of a wall clock that is ignored, in milliseconds.
@@ -30,9 +30,6 @@ const (
 type Now struct {
 	Wall    time.Time
 	Cluster kv.Time
-	// MinAge returns a lower bound for the age of a record, if this member has measured one without
-	// a wall clock. A member that was delayed or frozen measures too little. It can be nil.
-	MinAge func(machine.Mark) (_ time.Duration, measured bool)
 	// Trusted is true if the times of all records count as correct.
 	Trusted bool
 }
@@ -54,15 +51,13 @@ type timeline struct {
 	marks  []machine.Mark // oldest first
 	ofKeys []machine.Mark // the marks without those of administrative changes, in any order
 	now    machine.Mark
-	minAge func(machine.Mark) (time.Duration, bool) // can be nil
 }
 
 // timeline returns a timeline that includes the records of keys around a revision. It reads only
 // those blocks, and the blocks in which the offset changes.
 func (s *snapshot) timeline(ctx context.Context, around kv.Revision, now Now) (*timeline, error) {
-	l := &timeline{now: machine.Mark{Wall: now.Wall.UnixMilli(), Time: now.Cluster}, minAge: now.MinAge}
+	l := &timeline{now: machine.Mark{Wall: now.Wall.UnixMilli(), Time: now.Cluster}}
 	if now.Trusted {
-		l.minAge = nil
 		return l, nil
 	}
 	for series := range machine.SeriesCount {
@@ -152,27 +147,6 @@ func (l *timeline) split(m machine.Mark) (earlier, later []machine.Mark) {
 	return l.marks[:i], l.marks[i:]
 }
 
-// checkAge returns an error if the measured age of the record m, whose time is after t, shows that
-// it was written before t. The opposite case has no such check, because a delay of this member
-// looks like a clock that was behind.
-func (l *timeline) checkAge(m machine.Mark, t int64) error {
-	if l.minAge == nil {
-		return nil
-	}
-	age, measured := l.minAge(m)
-	if !measured {
-		return nil
-	}
-	latest := l.now.Wall - age.Milliseconds()
-	wasAhead := m.Wall-latest > clockTolerance+age.Milliseconds()/driftDivisor
-	changesSide := latest <= t && t < m.Wall
-	if !wasAhead || !changesSide {
-		return nil
-	}
-	return kv.Errorf(kv.FailedPrecondition, "the times in the history are unreliable: revision %d is dated %s, "+
-		"but by the clock of this member it already existed at %s", m.Revision, timeText(m.Wall), timeText(latest))
-}
-
 // checkBefore returns an error if the record m, whose time is not after t, may have been written
 // after t by a clock that was behind.
 func (l *timeline) checkBefore(m machine.Mark, t int64) error {
@@ -191,12 +165,9 @@ func (l *timeline) checkBefore(m machine.Mark, t int64) error {
 	return nil
 }
 
-// checkAfter returns an error if the record m, whose time is after t, may have been written before
-// t by a clock that was ahead.
-func (l *timeline) checkAfter(m machine.Mark, t int64) error {
-	if err := l.checkAge(m, t); err != nil {
-		return err
-	}
+// checkAfter returns an error if the record m, whose time is after the requested one, may have been
+// written before it by a clock that was ahead.
+func (l *timeline) checkAfter(m machine.Mark) error {
 	if exceeds(m, l.now) {
 		return wrongClock(m, l.now)
 	}
@@ -239,7 +210,7 @@ func (l *timeline) checkRevision(rev kv.Revision, t int64) error {
 		}
 	}
 	if replaced.Wall != 0 {
-		return l.checkAfter(replaced, t)
+		return l.checkAfter(replaced)
 	}
 	return nil
 }

@@ -3,11 +3,9 @@ package journal
 import (
 	"fmt"
 	"math/rand/v2"
-	"slices"
 	"testing"
 	"time"
 
-	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -46,49 +44,6 @@ func TestTimesUnderWrongClock(t *testing.T) {
 				}
 			})
 		}
-	}
-}
-
-// The records of these cases could stem from correct clocks and other outages.
-func TestMeasuredAgeRevealsOnlyClockThatWasAhead(t *testing.T) {
-	const minute, hour = 60_000, 3600_000
-	type phase struct {
-		outage, skew int64
-		delay        time.Duration // until the member receives the records
-	}
-	for name, phases := range map[string][]phase{
-		"correct clocks":         {{}, {outage: 9 * hour}, {outage: hour}},
-		"a delayed member":       {{}, {delay: 10 * time.Minute}, {}},
-		"ahead before an outage": {{}, {skew: 8 * hour}, {outage: 9 * hour}},
-	} {
-		t.Run(name, func(t *testing.T) {
-			c := newCluster(t, 1)
-			written := map[kv.Revision]time.Time{}
-			received := map[kv.Revision]time.Time{}
-			for _, p := range phases {
-				c.outages += p.outage
-				c.skew = p.skew
-				for range 3 {
-					c.now += 5 * minute
-					c.txn(put("key", fmt.Sprint(c.now)))
-					written[c.revision()] = c.present().Wall
-					received[c.revision()] = c.present().Wall.Add(p.delay)
-				}
-			}
-			now := c.present()
-			now.MinAge = func(m machine.Mark) (time.Duration, bool) {
-				at, measured := received[m.Revision]
-				return now.Wall.Sub(at), measured
-			}
-			hasWrongClock := slices.ContainsFunc(phases, func(p phase) bool { return p.skew != 0 })
-			for want, at := range written {
-				got, err := c.members[0].RevisionAtTime(t.Context(), at, nil, now)
-				refused := hasWrongClock && kv.CodeOf(err) == kv.FailedPrecondition
-				if !refused && (got != want || err != nil) {
-					t.Errorf("got revision %d and the error %v, want %d", got, err, want)
-				}
-			}
-		})
 	}
 }
 

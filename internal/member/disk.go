@@ -112,11 +112,11 @@ func (n *Node) limitDiskUse(ctx context.Context) error {
 		mayTry := !time.Now().Before(notBefore) || data < dataAtFailure/2
 		_, journalTooLarge := n.journal.Limit()
 		snapshotFits, diskIsLow := n.snapshotSpace()
-		diskIsFull := n.wal.DiskFull()
-		needsSpace := journalTooLarge || diskIsFull || used > n.maxDiskUse() || hasObsoleteLog && diskIsLow
-		// A snapshot that does not fit would only fill the disk. If the disk is full already, the
-		// member tries anyway: the size is an estimate, and only a snapshot can release the log.
-		canRemove := !takesSnapshot || snapshotFits || diskIsFull
+		// A snapshot that does not fit would only fill the disk. But its size is an estimate, and only
+		// a snapshot releases the log, so the member tries before it loses writes or its history.
+		isUrgent := journalTooLarge || n.wal.DiskFull()
+		needsSpace := isUrgent || used > n.maxDiskUse() || hasObsoleteLog && diskIsLow
+		canRemove := !takesSnapshot || snapshotFits || isUrgent
 		if needsSpace && canRemove && mayTry {
 			began := time.Now()
 			err := n.replica.FreeDiskSpace(ctx)

@@ -2,7 +2,6 @@ package member
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"strings"
@@ -90,40 +89,65 @@ func TestSmallDiskKeepsTheHistoryInsteadOfObsoleteLog(t *testing.T) {
 	})
 }
 
-// Each attempt would fill the disk, also for other programs. A journal that exceeds its budget is
-// another reason to remove old files.
+// Each attempt would fill the disk, also for other programs.
 func TestLowDiskStartsNoSnapshotThatCannotFit(t *testing.T) {
-	for name, history := range map[string]bool{"obsolete log": false, "large journal": true} {
-		t.Run(name, func(t *testing.T) {
-			virtualTime(t, func(t *testing.T) { testLowDisk(t, history) })
-		})
-	}
+	virtualTime(t, func(t *testing.T) {
+		var snapshotWrites atomic.Int64
+		files := &vfs.Mem{Capacity: 400 << 20, Hook: func(op vfs.Op) error {
+			if op.Kind == vfs.OpWrite && strings.Contains(op.Name, "snap") {
+				snapshotWrites.Add(1)
+			}
+			return nil
+		}}
+		n := open(t, "/data", withFS(files), withDefaultLogFiles)
+		for i := range 80 {
+			_, err := kv.Put(t.Context(), n, fmt.Sprint(i), make([]byte, 512<<10))
+			checkErr(t, "put", err, nil)
+		}
+		time.Sleep(time.Second)
+		snapshotWrites.Store(0)
+		size, free := files.Space()
+		files.Resize(size - free + 30<<20)
+		time.Sleep(10 * time.Second)
+		if got := snapshotWrites.Load(); got > 0 {
+			t.Errorf("got %d writes to snapshots of 40 MiB with 30 MiB of free space, want none", got)
+		}
+	})
 }
 
-func testLowDisk(t *testing.T, history bool) {
-	var snapshotWrites atomic.Int64
-	files := &vfs.Mem{Capacity: 200 << 20, Hook: func(op vfs.Op) error {
-		if op.Kind == vfs.OpWrite && strings.Contains(op.Name, "snap") {
-			snapshotWrites.Add(1)
+// Keys with a long common prefix make the snapshot far smaller than its estimate.
+func TestLowDiskTriesSnapshotBeforeItDeletesHistory(t *testing.T) {
+	need.Long(t)
+	virtualTime(t, func(t *testing.T) {
+		files := &vfs.Mem{Capacity: 200 << 20}
+		n := open(t, "/data", withFS(files), withDefaultLogFiles, func(c *Config) { c.History = true })
+		mustPut(t, n, "first")
+		const batches, perBatch = 2500, 100
+		for batch := range batches {
+			var puts kv.Txn
+			for i := range perBatch {
+				key := fmt.Appendf(nil, "tenants/production/eu-central-1/feature-flags/new-checkout/users/%08d", batch*perBatch+i)
+				puts.Success = append(puts.Success, kv.Op{Kind: kv.OpPut, Key: key, Value: []byte("true")})
+			}
+			_, err := n.Txn(t.Context(), puts)
+			checkErr(t, "txn", err, nil)
+			time.Sleep(5 * time.Millisecond)
 		}
-		return nil
-	}}
-	n := open(t, "/data", withFS(files), withDefaultLogFiles, func(c *Config) { c.History = history })
-	for i := range 800 {
-		value := make([]byte, 50<<10)
-		rand.Read(value)
-		_, err := kv.Put(t.Context(), n, fmt.Sprint(i), value)
-		checkErr(t, "put", err, nil)
-		time.Sleep(time.Millisecond)
-	}
-	time.Sleep(time.Second)
-	snapshotWrites.Store(0)
-	files.Resize(files.Used() + 10<<20) // the journal can free at most 20 MiB more
-	time.Sleep(10 * time.Second)
-	if got := snapshotWrites.Load(); got > 0 {
-		t.Errorf("got %d writes to snapshots of 40 MiB with at most 30 MiB of free space, want none", got)
-	}
-	mustPut(t, n, "after")
+		for range 120 { // obsolete log
+			res, err := kv.Put(t.Context(), n, "sensor", make([]byte, 256<<10))
+			checkErr(t, "put", err, nil)
+			_, err = n.Compact(t.Context(), res.Revision)
+			checkErr(t, "compact", err, nil)
+			time.Sleep(50 * time.Millisecond)
+		}
+		time.Sleep(6 * time.Second)
+		files.Resize(files.Used() + 20<<20)
+		time.Sleep(20 * time.Second)
+		page, err := n.journal.Records(t.Context(), kv.HistoryQuery{Key: []byte("first")})
+		if err != nil || len(page.Records) != 1 {
+			t.Errorf("got %d records of the first key and the error %v, want one", len(page.Records), err)
+		}
+	})
 }
 
 // TestFollowerWithFullDisk checks that the other members accept puts while the disk of a follower

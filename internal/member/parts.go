@@ -17,7 +17,6 @@ import (
 	"github.com/concord-kv/concord/internal/member/reports"
 	"github.com/concord-kv/concord/internal/member/rules"
 	"github.com/concord-kv/concord/internal/member/writepath"
-	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
@@ -179,7 +178,6 @@ func (n *Node) recoveries() []memberfile.Recovery {
 func (n *Node) journalHost() journaling.Host {
 	return journaling.Host{
 		TrustsClocks: n.cfg.Hooks.AdvancesTime,
-		MinAge:       func(m machine.Mark) (time.Duration, bool) { return n.timeline.minAge(m) },
 		CheckClock:   func(ctx context.Context) error { return n.Reporter.CheckClock(ctx) },
 
 		ID: n.id, Dir: n.cfg.Dir, Files: n.cfg.Hooks.Files, Limits: n.cfg.Limits, Log: n.log, WAL: n.wal, Done: n.done,

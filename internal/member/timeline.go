@@ -2,13 +2,11 @@ package member
 
 import (
 	"io"
-	"slices"
 	"sync"
 	"time"
 
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
-	"github.com/concord-kv/concord/internal/sys/suspend"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -94,30 +92,13 @@ func (l *timeline) record(at replica.Position) {
 	if at.Now == 0 || !l.caughtUp() || at.Term != l.currentTerm() {
 		return
 	}
-	offset := l.localTime() - kv.Time(at.Now)
+	offset := kv.Time(time.Since(l.opened).Milliseconds() - at.Now)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if term := &l.terms[len(l.terms)-1]; !term.measured || offset < term.offset {
 		term.offset = offset
 		term.measured = true
 	}
-}
-
-// localTime reads a monotonic clock that, like the cluster time, includes suspensions.
-func (l *timeline) localTime() kv.Time {
-	return kv.Time((time.Since(l.opened) + suspend.Total()).Milliseconds())
-}
-
-// minAge implements [journal.Now.MinAge] for the terms in which this member has seen a new entry.
-func (l *timeline) minAge(m machine.Mark) (_ time.Duration, measured bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, term := range slices.Backward(l.terms) {
-		if m.Time > term.start || m.Revision > term.revision {
-			return l.localTime().Sub(m.Time + term.offset), term.measured
-		}
-	}
-	return 0, false
 }
 
 // revisionAt returns the revision that was current at a past time, or 0 if it is unknown or

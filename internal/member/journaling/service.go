@@ -41,8 +41,6 @@ type Host struct {
 	// TrustsClocks turns the detection of wrong clocks off, for tests that advance the cluster
 	// time.
 	TrustsClocks bool
-	// MinAge is [journal.Now.MinAge].
-	MinAge func(machine.Mark) (_ time.Duration, measured bool)
 	// CheckClock returns an error if the other members contradict the wall clock of this one.
 	CheckClock func(context.Context) error
 	// Done is closed when the member has ended.
@@ -190,7 +188,7 @@ func (s *Service) replayed() bool {
 // now returns the present time. It estimates the cluster time as the timestamp of the last log
 // entry, plus the time that has passed since then with a leader.
 func (s *Service) now() journal.Now {
-	now := journal.Now{Wall: time.Now(), Cluster: s.machine.Status().Time, MinAge: s.host.MinAge, Trusted: s.host.TrustsClocks}
+	now := journal.Now{Wall: time.Now(), Cluster: s.machine.Status().Time, Trusted: s.host.TrustsClocks}
 	if last := s.lastEntry.Load(); last != nil && last.Cluster == now.Cluster {
 		now.Cluster = now.Cluster.Add(time.Since(last.Local))
 	}
