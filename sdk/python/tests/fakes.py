@@ -4,11 +4,16 @@ import asyncio
 from contextlib import suppress
 from dataclasses import dataclass
 from http import HTTPStatus
-from typing import Self
+from typing import Literal, Self
 
 from concord._time import now
 
 REFUSAL = '{"code": "resource_exhausted", "reason": "RATE_LIMITED", "message": "too many", "outcome": "none"}'
+NO_LEADER = '{"code": "unavailable", "reason": "NO_LEADER", "message": "no leader", "outcome": "none"}'
+TIMEOUT = '{"code": "unavailable", "reason": "TIMEOUT", "message": "too slow", "outcome": "unknown"}'
+DENIAL = '{"code": "permission_denied", "reason": "PERMISSION_DENIED", "message": "denied", "outcome": "none"}'
+
+Fault = Literal["hangs", "no leader"]
 
 
 @dataclass
@@ -16,6 +21,7 @@ class Received:
     """A request that can still wait for its response."""
 
     target: str
+    token: str
     at: float
     writer: asyncio.StreamWriter
     is_open: bool = True
@@ -38,6 +44,8 @@ class FakeMember:
         """The test responds to each request itself, or never."""
         self.requests: list[Received] = []
         self.writers: list[asyncio.StreamWriter] = []
+        self.faults: dict[int, Fault] = {}
+        """The faults of single connections by their index, as behind a proxy."""
 
     async def __aenter__(self) -> Self:
         self._server = await asyncio.start_server(self._serve, "127.0.0.1", 0)
@@ -52,21 +60,29 @@ class FakeMember:
         for writer in self.writers:
             writer.transport.abort()
 
+    def fail_connections(self, fault: Fault, future: int = 0) -> None:
+        """Give a fault to the existing connections, and to a number of future ones."""
+        self.faults = dict.fromkeys(range(len(self.writers) + future), fault)
+
     def received(self, path: str) -> list[Received]:
         return [request for request in self.requests if request.target.startswith(path)]
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        index = len(self.writers)
         self.writers.append(writer)
         request = None
         with suppress(OSError, asyncio.IncompleteReadError, asyncio.CancelledError):
             while True:
                 head = (await reader.readuntil(b"\r\n\r\n")).decode()
                 await reader.readexactly(int(head.partition("Content-Length: ")[2].partition("\r")[0]))
-                request = Received(head.split()[1], now(), writer)
+                token = head.partition("Bearer ")[2].partition("\r")[0]
+                request = Received(head.split()[1], token, now(), writer)
                 self.requests.append(request)
-                if self.hangs:
+                if self.hangs or self.faults.get(index) == "hangs":
                     continue
-                if "heartbeat" in request.target:
+                if self.faults.get(index) == "no leader":
+                    request.respond(503, NO_LEADER)
+                elif "heartbeat" in request.target:
                     request.start_stream()
                 else:
                     request.respond()

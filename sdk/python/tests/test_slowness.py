@@ -8,17 +8,18 @@ import tempfile
 import unittest
 from collections.abc import Callable, Coroutine
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, TypeVar, Unpack
 from unittest import mock
 
 import h11
-from fakes import REFUSAL, FakeMember
+from fakes import DENIAL, NO_LEADER, REFUSAL, TIMEOUT, FakeMember
 from support import LONG, Relay
 
 import concord
 from concord._budget import Budget
+from concord._connection import Connection
 from concord._resumption import Resumption
-from concord._settings import resolve
+from concord._settings import Options, resolve
 from concord._stream import Stream
 from concord._time import now
 from concord._transport import Transport
@@ -28,6 +29,8 @@ T = TypeVar("T")
 READ, RENEWAL, WATCH = Request("GET", "/read"), Request("PUT", "/renewal"), Request("GET", "/watch")
 PATIENCE = 0.05
 NEVER = 1e9
+SOON = 8
+"""Less than the time after which a hanging login or a stream ends by itself."""
 
 
 async def until(condition: Callable[[], object]) -> None:
@@ -60,7 +63,9 @@ class Tokens(unittest.TestCase):
         self.assertEqual(take_all(is_renewal=True), 6)
 
 
-class Slowness(unittest.IsolatedAsyncioTestCase):
+class Cluster(unittest.IsolatedAsyncioTestCase):
+    """Three members, and a client whose tokens do not return."""
+
     async def asyncSetUp(self) -> None:
         asyncio.get_running_loop().set_debug(False)
         self.enterContext(mock.patch.multiple("concord._budget", _REFILL_SECONDS=NEVER, _TOKENS_PER_RESPONSE=0))
@@ -68,8 +73,8 @@ class Slowness(unittest.IsolatedAsyncioTestCase):
         self.a, self.b, self.c = self.members
         self.transport = self.connect(*self.members)
 
-    def connect(self, *members: FakeMember) -> Transport:
-        transport = Transport(resolve([member.address for member in members], {}), LONG)
+    def connect(self, *members: FakeMember, **options: Unpack[Options]) -> Transport:
+        transport = Transport(resolve([member.address for member in members], options), LONG)
         self.addAsyncCleanup(transport.close)
         return transport
 
@@ -95,6 +100,8 @@ class Slowness(unittest.IsolatedAsyncioTestCase):
         """Take the tokens outside the reserve, and return their number."""
         return sum(self.transport.failover.budget.take(is_renewal=False) for _ in range(10))
 
+
+class Slowness(Cluster):
     async def test_calls_share_three_tokens_and_renewals_get_the_rest(self) -> None:
         self.hang(*self.members)
         for _ in range(20):
@@ -267,6 +274,60 @@ class Slowness(unittest.IsolatedAsyncioTestCase):
             await settle()
         self.assertEqual([turn.done() for turn in turns], [True] * 5 + [False] * 65)
 
+    async def break_streams(self, count: int) -> list[asyncio.Task[Any]]:
+        """Let streams resume at the only member, which leaves its responses to the test."""
+        self.enterContext(mock.patch("concord._stream._SILENCE_SECONDS", NEVER))
+        self.transport = self.connect(self.b)
+        streams = [Stream(self.transport, Request("GET", f"/watch-{index}")) for index in range(count)]
+        for stream in streams:
+            await stream.read()
+        self.take_tokens()
+        self.hang(self.b)
+        self.b.requests.clear()
+        for writer in self.b.writers:
+            writer.transport.abort()
+        calls = [self.start(stream.read()) for stream in streams]
+        await until(lambda: self.b.requests)
+        return calls
+
+    async def test_hanging_stream_loses_its_turn_and_a_slow_one_keeps_it(self) -> None:
+        calls = await self.break_streams(2)
+        await asyncio.sleep(2.5)
+        self.assertEqual(len(self.b.requests), 1)
+        self.b.hangs = False
+        await next(asyncio.as_completed(calls, timeout=SOON))
+
+    async def test_stream_has_no_turn_during_retry_after(self) -> None:
+        calls = await self.break_streams(1)
+        self.b.hangs = False
+        self.b.requests[0].respond(429, REFUSAL, "Retry-After: 1000\r\n")
+        await settle()
+        turn = self.start(self.transport.failover.resumption.await_turn(self))
+        await asyncio.wait_for(turn, SOON)
+        self.assertFalse(calls[0].done())
+
+    async def test_write_is_sent_with_one_token(self) -> None:
+        async def open_late(*args: Any) -> Connection:
+            handshakes.side_effect = open_now
+            await until(lambda: self.b.requests)
+            return await open_now(*args)
+
+        file = Path(self.enterContext(tempfile.NamedTemporaryFile()).name)
+        await asyncio.to_thread(file.write_text, "old")
+        self.transport = self.connect(self.a, self.b, token_file=str(file))
+        self.hang(self.a, self.b)
+        open_now = Connection.open
+        handshakes = self.enterContext(mock.patch.object(Connection, "open", side_effect=open_late))
+        self.start(self.transport.send(Request("POST", "/write", once=True), patience=1))
+        await until(lambda: handshakes.called)
+        await asyncio.to_thread(file.write_text, "new")
+        self.read(LONG)
+        await until(lambda: self.a.requests)
+        self.a.requests[0].respond(403, DENIAL)
+        await until(lambda: self.a.received("/write") and self.b.requests)
+        writes = self.a.received("/write") + self.b.received("/write")
+        self.assertEqual(len({write.token for write in writes}), 1)
+
     async def test_close_ends_the_wait_for_a_token(self) -> None:
         self.hang(self.a)
         self.take_tokens()
@@ -278,6 +339,79 @@ class Slowness(unittest.IsolatedAsyncioTestCase):
         await self.transport.close()
         for error in await asyncio.gather(*calls, return_exceptions=True):
             self.assertIsInstance(error, concord.ClosedError)
+
+
+class Proxy(Cluster):
+    """One endpoint, whose connections lead to different members."""
+
+    async def asyncSetUp(self) -> None:
+        await super().asyncSetUp()
+        self.transport = self.connect(self.a)
+
+    async def open_connections(self, count: int) -> None:
+        await asyncio.gather(*(self.read(LONG) for _ in range(count)))
+
+    async def test_refusal_leaves_all_connections_to_the_member(self) -> None:
+        await self.open_connections(5)
+        self.a.fail_connections("no leader", future=1)
+        await asyncio.wait_for(self.renew(LONG), SOON)
+        self.assertEqual((len(self.a.writers), self.take_tokens()), (7, 3))
+
+    async def test_late_refusal_does_not_displace_the_working_connection(self) -> None:
+        await self.open_connections(1)
+        self.a.fail_connections("hangs")
+        await self.renew(0.5)
+        _, late, *_, winner = self.a.requests
+        late.respond(503, NO_LEADER)
+        await settle()
+        await self.renew(0.5)
+        self.assertEqual([request.writer for request in self.a.requests[-2:]], [winner.writer] * 2)
+
+    async def test_cluster_without_a_leader_gets_few_connections(self) -> None:
+        await self.open_connections(10)
+        self.a.fail_connections("no leader", future=1000)
+        calls = [self.transport.send(READ, timeout=3, patience=LONG) for _ in range(10)]
+        await asyncio.gather(*calls, return_exceptions=True)
+        self.assertIn(len(self.a.writers) - 10, range(1, 6))
+
+    async def test_timeout_of_a_busy_cluster_closes_no_connection(self) -> None:
+        self.hang(self.a)
+        call = self.read(LONG)
+        await until(lambda: self.a.requests)
+        self.a.hangs = False
+        self.a.requests[0].respond(503, TIMEOUT)
+        await call
+        self.assertEqual(len(self.a.writers), 1)
+
+    async def test_renewal_tries_a_new_connection_after_each_patience(self) -> None:
+        await self.open_connections(3)
+        self.a.fail_connections("hangs", future=3)
+        await asyncio.wait_for(self.renew(1), SOON)
+        renewals = self.a.received("/renewal")
+        self.assertEqual([self.a.writers.index(renewal.writer) for renewal in renewals[1:]], [3, 4, 5, 6])
+        self.assertTrue(all(renewal.is_open for renewal in renewals[:-1]))
+
+    async def test_one_token_moves_all_streams(self) -> None:
+        self.enterContext(mock.patch("concord._stream._SILENCE_SECONDS", PATIENCE))
+        streams = [Stream(self.transport, WATCH) for _ in range(12)]
+        for stream in streams:
+            await stream.read()
+        await asyncio.wait_for(asyncio.gather(*(stream.read() for stream in streams)), SOON)
+        self.assertEqual(self.take_tokens(), 2)
+
+    async def test_copy_starts_its_own_login(self) -> None:
+        self.transport = self.connect(self.a, user="user", password="secret")
+        self.hang(self.a)
+        call = self.read(0.5)
+        await asyncio.wait_for(until(lambda: len(self.a.requests) == 2), SOON)
+        self.a.hangs = False
+        slow, fast = self.a.requests
+        fast.respond(headers="Set-Cookie: concord=fast\r\n")
+        await call
+        self.assertTrue(slow.is_open)
+        slow.respond(headers="Set-Cookie: concord=slow\r\n")
+        await settle()
+        self.assertEqual(self.transport.token, "fast")
 
 
 CANCELLED = """if True:

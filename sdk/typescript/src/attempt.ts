@@ -14,7 +14,10 @@ export class Attempt {
   isFirst = true;
   /** A token of the budget has paid for the attempt, and for its connection. */
   isPaid = false;
+  /** Another connection to the endpoint is silent; the idle ones can lead to the same member. */
   needsNewConnection = false;
+  /** Another connection to the endpoint has completed the call, so losing this one is free. */
+  isReplaced = false;
   /** The request can finish after the end of its call, which saves its connection. */
   mayLinger = true;
   token = '';
@@ -56,7 +59,8 @@ export class Attempt {
   /** Ends the attempt, and closes its connection. */
   giveUp(): void {
     const { connection } = this;
-    if (connection?.isOpen && this.isOverdue) this.endpoint.pool.recordGivenUp();
+    const costsToken = this.isOverdue && !this.isReplaced;
+    if (connection?.isOpen && costsToken) this.endpoint.pool.recordGivenUp();
     this.#controller.abort(new NoResponseError('no response', { code: 'unavailable', outcomeUnknown: this.isSent }));
     connection?.close();
   }

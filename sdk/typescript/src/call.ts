@@ -5,7 +5,7 @@
 
 import { Attempt } from './attempt.js';
 import { NoResponseError, type ConcordError } from './errors.js';
-import { staleAfter, type Failover } from './failover.js';
+import { slowAfter, staleAfter, type Failover } from './failover.js';
 import type { Endpoint } from './members.js';
 import { Alarm } from './signals.js';
 
@@ -33,7 +33,8 @@ export class Call<T> {
   readonly #open = new Set<Attempt>();
   readonly #ended: { attempt: Attempt; result: Promise<T> }[] = [];
   readonly #alarm = new Alarm();
-  #turn: { controller: AbortController; hasBegun: boolean } | undefined;
+  /** `attempt` is the first one in the turn. Further ones do not extend the turn. */
+  #turn: { controller: AbortController; hasBegun: boolean; attempt?: Attempt } | undefined;
   #tries = 0;
   /** The next attempt is the first, or follows a definite error. */
   #isFree = true;
@@ -75,10 +76,11 @@ export class Call<T> {
         this.#open.delete(ended.attempt);
         return ended;
       }
+      if (this.#turnLeftMs() <= 0) this.#endTurn();
       const leftMs = this.#deadline - performance.now();
       const awaited = [...this.#open].filter((attempt) => leftMs > 0 || attempt.status); // a response that arrives can finish
       const patienceMs = Math.max(0, ...awaited.map((attempt) => attempt.patienceMs - attempt.silenceMs));
-      if (patienceMs > 0) await this.#alarm.wait(leftMs > 0 ? Math.min(leftMs, patienceMs) : patienceMs, signal);
+      if (patienceMs > 0) await this.#alarm.wait(leftMs > 0 ? Math.min(leftMs, patienceMs, this.#turnLeftMs()) : patienceMs, signal);
       else if (leftMs <= 0) break;
       else if (this.#hasTurn()) await this.#sendOrWait();
       else await this.#alarm.wait(leftMs, signal);
@@ -137,6 +139,14 @@ export class Call<T> {
     return this.#turn.hasBegun;
   }
 
+  #turnLeftMs(): number {
+    const attempt = this.#turn?.attempt;
+    if (!attempt) return Infinity;
+    // `planCopy` already keeps other copies from a slow member.
+    const multiple = attempt.isPaid ? 1 : slowAfter;
+    return multiple * attempt.patienceMs - attempt.silenceMs;
+  }
+
   #endTurn(): void {
     this.#turn?.controller.abort();
     this.#turn = undefined;
@@ -151,7 +161,9 @@ export class Call<T> {
     const isOutdated = this.#alarm.hasRung || signal.aborted || leftMs <= 0;
     if (isOutdated) return;
     const delayMs = this.#send(endpoints);
-    if (delayMs > 0) await budget.wait(Math.min(delayMs, leftMs), signal, this.#alarm);
+    if (delayMs <= 0) return;
+    if (!this.#turn?.attempt) this.#endTurn();
+    await budget.wait(Math.min(delayMs, leftMs, this.#turnLeftMs()), signal, this.#alarm);
   }
 
   /** Starts an attempt and returns 0, or returns the time after which that may be possible. */
@@ -180,11 +192,14 @@ export class Call<T> {
   #sendCopy(candidates: Endpoint[], endpoints: Endpoint[]): number {
     const { budget } = this.#failover;
     const work = { isRenewal: this.#plan.kind === 'renewal' };
-    const plan = this.#failover.planCopy(candidates, this.#patienceAmong(endpoints));
+    // With one endpoint, only another connection can reach another member.
+    const isUrgent = work.isRenewal && endpoints.length === 1;
+    const plan = this.#failover.planCopy(candidates, this.#patienceAmong(endpoints), this.silent, isUrgent);
     if (!plan) return Infinity;
     if (plan.delayMs > 0 || !budget.take(work)) return Math.max(plan.delayMs, budget.delayMs(work));
     const copy = this.#attempt(plan.endpoint, endpoints);
     copy.isPaid = true;
+    copy.needsNewConnection = this.silent.some(({ endpoint }) => endpoint === plan.endpoint);
     this.#failover.recordCopy(copy);
     return this.#start(copy);
   }
@@ -213,6 +228,7 @@ export class Call<T> {
 
   #start(attempt: Attempt): number {
     this.#add(attempt, this.#run(attempt));
+    if (this.#turn) this.#turn.attempt ??= attempt;
     return 0;
   }
 

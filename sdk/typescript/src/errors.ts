@@ -102,6 +102,14 @@ export function isTemporary(error: unknown): boolean {
   return ['unavailable', 'canceled', 'resource_exhausted', 'data_loss'].includes(error.code) || error.reason === 'AUTH_OLD_REVISION';
 }
 
+/**
+ * Reports whether a response shows that its member cannot serve now, and not that the cluster is
+ * busy or rejects the caller.
+ */
+export function isOutOfService(status: number, error: ConcordError): boolean {
+  return status === 503 && !hasReason(error, 'TIMEOUT', 'TOKEN_SUSPENDED');
+}
+
 /** Reports whether a silent member has made a call fail, and not a series of definite errors. */
 export function isTimeout(error: unknown): boolean {
   return error instanceof ConcordError && error.cause instanceof NoResponseError;

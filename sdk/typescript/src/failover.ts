@@ -12,6 +12,16 @@ const maxLingering = 32;
  * may be dead.
  */
 export const staleAfter = 3;
+/**
+ * For this multiple of the patience, other calls take a silent attempt for a slow one, and leave
+ * its member to it.
+ */
+export const slowAfter = 2;
+
+interface CopyPlan {
+  endpoint: Endpoint;
+  delayMs: number;
+}
 
 export class Failover {
   readonly budget = new Budget();
@@ -53,26 +63,32 @@ export class Failover {
     this.#lingering.set(attempt, setTimeout(() => attempt.giveUp(), lingerMs).unref());
   }
 
-  /** Returns the member for the next copy, and the time for which the open copies delay it. */
-  planCopy(endpoints: Endpoint[], patienceMs: number): { endpoint: Endpoint; delayMs: number } | undefined {
+  /**
+   * Returns the member for the next copy, and the time for which the open copies delay it. `own`
+   * are the silent attempts of the call. An urgent call waits for no copy longer than its patience.
+   */
+  planCopy(endpoints: Endpoint[], patienceMs: number, own: Attempt[], isUrgent: boolean): CopyPlan | undefined {
     const awaited = [...this.#copies.values()].filter((copy) => !copy.isSettled);
     // All calls await the result of one copy, so that they need one token together.
     const sharedMs = Math.max(0, ...awaited.map((copy) => copy.startedAt + patienceMs - performance.now()));
     const plans = endpoints.map((endpoint) => {
       const last = this.#copies.get(endpoint);
-      const ownMs = last && this.#isUnanswered(last) ? staleAfter * patienceMs - last.silenceMs : 0;
+      // A request that hangs everywhere must not take each token.
+      const multiple = last && own.includes(last) ? staleAfter : slowAfter;
+      const awaitsLast = !isUrgent && last && this.#isUnanswered(last);
+      const lastMs = awaitsLast ? multiple * patienceMs - last.silenceMs : 0;
       const ignoredAt = last && !last.status ? last.startedAt : 0;
-      return { endpoint, delayMs: Math.max(sharedMs, ownMs), ignoredAt };
+      return { endpoint, delayMs: Math.max(sharedMs, lastMs), ignoredAt };
     });
     return plans.sort((a, b) => a.delayMs - b.delayMs || a.ignoredAt - b.ignoredAt)[0];
   }
 
   /** Registers a paid attempt before its start. It replaces a stale one. */
   recordCopy(copy: Attempt): void {
-    const stale = this.#copies.get(copy.endpoint);
-    if (stale && this.#isUnanswered(stale)) {
-      stale.giveUp();
+    const last = this.#copies.get(copy.endpoint);
+    if (last && this.#isUnanswered(last)) {
       copy.needsNewConnection = true;
+      if (last.silenceMs >= staleAfter * copy.patienceMs) last.giveUp();
     }
     this.#copies.set(copy.endpoint, copy);
   }
@@ -98,6 +114,7 @@ export class Failover {
       const isAtCurrent = attempt.endpoint === this.members.ranked[0] && attempt.heardAt > this.#movedAt;
       if (isAtCurrent) this.#move(attempt, winner);
     }
+    for (const attempt of silent) attempt.isReplaced = attempt.endpoint === winner.endpoint;
     winner.endpoint.failures = 0;
     this.#respondedAt.set(winner.endpoint, performance.now());
     this.settle(winner);

@@ -7,7 +7,7 @@ import net, { isIP, type Socket } from 'node:net';
 import tls, { checkServerIdentity, type ConnectionOptions } from 'node:tls';
 import type { Attempt } from './attempt.js';
 import { promptMs, type Budget } from './budget.js';
-import { ConcordError, fromJSON, toError, unavailable } from './errors.js';
+import { ConcordError, fromJSON, isOutOfService, toError, unavailable } from './errors.js';
 import { hostOf, type Endpoint, type Members } from './members.js';
 import { readTLS, type Settings, type TLS } from './settings.js';
 import { contentOf, delayMs, target, type Request, type Schemas } from './wire.js';
@@ -52,7 +52,6 @@ export class Connections {
     attempt.recordProgress();
     outgoing.once('close', () => {
       if (attempt.connection === connection) attempt.connection = undefined;
-      connection.activeAt = performance.now();
       endpoint.pool.release(connection);
     });
     const head = new Promise<IncomingMessage>((resolve, reject) => outgoing.on('response', resolve).on('error', reject).end(content));
@@ -62,8 +61,11 @@ export class Connections {
       this.#budget.recordPromptResponse();
       endpoint.pool.forgive();
     }
-    if (attempt.status >= 300) throw fromJSON(await response.json<Schemas['Error']>());
-    return response;
+    if (attempt.status < 500) endpoint.pool.recordSuccess(connection);
+    if (attempt.status < 300) return response;
+    const error = fromJSON(await response.json<Schemas['Error']>());
+    if (isOutOfService(attempt.status, error)) endpoint.pool.recordRefusal(connection);
+    throw error;
   }
 
   close(): void {

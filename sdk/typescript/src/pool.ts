@@ -6,6 +6,7 @@ import type { Socket } from 'node:net';
 import { lingerMs, type Attempt } from './attempt.js';
 import type { Budget } from './budget.js';
 import { NoResponseError, toError, unavailable } from './errors.js';
+import { Refusals } from './refusals.js';
 import { aborted } from './signals.js';
 
 const maxIdle = 64;
@@ -19,8 +20,8 @@ export class Connection {
   /** Resolves at the end of the handshake, with its error if it has failed. */
   readonly handshake: Promise<Error | undefined>;
   isReady = false;
-  /** The start or the end of the handshake, or the end of the last response. */
-  activeAt = performance.now();
+  /** The start or the end of the handshake, or the last response but a failure of the member. */
+  workedAt = performance.now();
 
   constructor(readonly socket: Socket) {
     Object.assign(this.agent, { createConnection: () => socket });
@@ -32,7 +33,7 @@ export class Connection {
       socket.once('close', () => resolve(new Error('the connection was closed')));
       socket.once('encrypted' in socket ? 'secureConnect' : 'connect', () => {
         this.isReady = true;
-        this.activeAt = performance.now();
+        this.workedAt = performance.now();
         resolve(undefined);
       });
     }).finally(() => clearTimeout(timer));
@@ -51,6 +52,7 @@ export class Pool {
   /** The connections that no attempt uses. Some can still be in their handshake. */
   #idle: Connection[] = [];
   #trustedSince = -Infinity;
+  readonly #refusals = new Refusals();
   /** The connections that were closed after a timeout. The replacement of each costs a token. */
   #givenUp = 0;
 
@@ -59,7 +61,7 @@ export class Pool {
     for (;;) {
       attempt.signal.throwIfAborted();
       const idle = attempt.needsNewConnection ? undefined : this.#takeIdle();
-      if (idle) return this.#finish(idle, attempt.signal);
+      if (idle) return this.#finish(this.#reuseOrReplace(idle, connect), attempt.signal);
       if (this.#mayConnect(attempt, budget)) return this.#finish(this.#start(connect()), attempt.signal);
       await budget.wait(budget.delayMs(attempt), attempt.signal);
     }
@@ -72,6 +74,15 @@ export class Pool {
     this.#idle.push(connection);
   }
 
+  recordSuccess(connection: Connection): void {
+    connection.workedAt = performance.now();
+    this.#refusals.recordSuccess();
+  }
+
+  recordRefusal(connection: Connection): void {
+    this.#refusals.record(connection);
+  }
+
   recordGivenUp(): void {
     this.#givenUp++;
   }
@@ -81,7 +92,7 @@ export class Pool {
     this.#givenUp = 0;
   }
 
-  /** Drops the idle connections and spare handshakes that have been silent since a time. */
+  /** Drops the idle connections and spare handshakes that have not worked since a time. */
   distrust(before: number): void {
     this.#trustedSince = before;
   }
@@ -91,10 +102,18 @@ export class Pool {
   }
 
   #takeIdle(): Connection | undefined {
-    for (const connection of this.#idle) if (connection.activeAt < this.#trustedSince) connection.close();
+    for (const connection of this.#idle) if (connection.workedAt < this.#trustedSince) connection.close();
     this.#idle = this.#idle.filter((connection) => connection.isOpen);
+    this.#idle.sort((a, b) => a.workedAt - b.workedAt);
     const lastReady = this.#idle.map((connection) => connection.isReady).lastIndexOf(true);
     return lastReady < 0 ? this.#idle.pop() : this.#idle.splice(lastReady, 1)[0];
+  }
+
+  #reuseOrReplace(connection: Connection, connect: () => Socket): Connection {
+    const isReplaced = connection.isReady && this.#refusals.suspects(connection) && this.#refusals.takeReplacement();
+    if (!isReplaced) return connection;
+    connection.close();
+    return this.#start(connect());
   }
 
   #mayConnect(attempt: Attempt, budget: Budget): boolean {

@@ -33,6 +33,11 @@ interface RetryOptions<T> extends Limits {
   stalled?: { attempt: Attempt; work: Promise<T> } | undefined;
 }
 
+interface Login {
+  attempt: Attempt;
+  result: Promise<void>;
+}
+
 export class Transport implements Log {
   readonly connections: Connections;
   readonly failover: Failover;
@@ -55,7 +60,8 @@ export class Transport implements Log {
   #needsLogin: boolean;
   #lastSuccess = 0;
   #denier: Endpoint | undefined;
-  readonly #logins = new Map<Endpoint, { attempt: Attempt; result: Promise<void> }>();
+  /** The running logins, oldest first. */
+  readonly #logins = new Set<Login>();
   readonly #tokenFailures = new Failures(this, 'the client keeps its old token', 'the client can read its token again');
 
   constructor(
@@ -75,7 +81,7 @@ export class Transport implements Log {
     await Promise.all([...this.resources].map((resource) => resource.close()));
     this.#closed.abort(this.closing.signal.reason);
     clearTimeout(this.#renewal);
-    for (const { attempt } of this.#logins.values()) attempt.giveUp();
+    for (const { attempt } of this.#logins) attempt.giveUp();
     this.failover.close();
     this.connections.close();
   }
@@ -156,6 +162,10 @@ export class Transport implements Log {
         throw unavailable('the token was replaced during the call; the write may or may not have happened', { outcomeUnknown: true });
       }
       attempt.token = lastToken = this.#token;
+      for (const earlier of call.silent) {
+        // It must not send the old token when it gets its connection.
+        if (hasOtherToken && !earlier.isSent) earlier.token = lastToken;
+      }
       return this.#runLoggedIn(run, attempt);
     });
     try {
@@ -196,6 +206,7 @@ export class Transport implements Log {
     if (this.#needsLogin) {
       await this.#awaitLogin(attempt);
       attempt.recordProgress();
+      attempt.needsNewConnection = false; // that of the login works
       attempt.token = this.#token;
     }
     return run(attempt);
@@ -233,11 +244,12 @@ export class Transport implements Log {
   }
 
   /**
-   * Calls share the login at a member. It outlives a call whose timeout ends, so that a later call
-   * can use it.
+   * Calls share the newest login at an endpoint, but a paid copy starts its own. A login outlives
+   * its call, for later ones.
    */
   async #awaitLogin(attempt: Attempt): Promise<void> {
-    const login = this.#logins.get(attempt.endpoint) ?? this.#startLogin(attempt);
+    const newest = [...this.#logins].filter((login) => login.attempt.endpoint === attempt.endpoint).at(-1);
+    const login = newest && !attempt.isPaid ? newest : this.#startLogin(attempt);
     try {
       await unlessAborted(login.result, attempt.signal);
     } catch (error) {
@@ -247,12 +259,13 @@ export class Transport implements Log {
     }
   }
 
-  #startLogin({ endpoint, isPaid, isRenewal, needsNewConnection }: Attempt): { attempt: Attempt; result: Promise<void> } {
+  #startLogin({ endpoint, isPaid, isRenewal, needsNewConnection }: Attempt): Login {
     const attempt = Object.assign(new Attempt(endpoint), { isPaid, isRenewal, needsNewConnection });
     const limitMs = Math.max(lingerMs, this.timeoutMs / 2);
-    const result = within(limitMs, attempt, this.#logIn(attempt)).finally(() => this.#logins.delete(endpoint));
-    this.#logins.set(endpoint, { attempt, result });
-    return { attempt, result };
+    const result = within(limitMs, attempt, this.#logIn(attempt)).finally(() => this.#logins.delete(login));
+    const login: Login = { attempt, result };
+    this.#logins.add(login);
+    return login;
   }
 
   async #logIn(attempt: Attempt): Promise<void> {
@@ -270,7 +283,7 @@ export class Transport implements Log {
     const request: Request = { method: 'POST', path: '/v1/login', body: { user, password }, headers: { 'Concord-Cookie': 'true' } };
     const response = await this.connections.open(request, attempt);
     await response.json();
-    this.#token = /^concord[^=]*=([^;]*)/m.exec(response.cookies.join('\n'))?.[1] ?? '';
+    this.#acceptToken(attempt, /^concord[^=]*=([^;]*)/m.exec(response.cookies.join('\n'))?.[1] ?? '');
   }
 
   /**
@@ -282,8 +295,17 @@ export class Transport implements Log {
     const body = { jwt, token: attempt.token, awaits_jwt: Boolean(this.#renewal && this.settings.jwtSource?.startsWith('file:')) };
     const response = await this.connections.open({ method: 'POST', path: '/v1/login/jwt', body }, attempt);
     const { token, ttl_ms: ttlMs } = await response.json<Schemas['ExternalLogin']>();
-    this.#token = token;
-    this.#renewAfter(ttlMs / 3, ttlMs);
+    if (this.#acceptToken(attempt, token)) this.#renewAfter(ttlMs / 3, ttlMs);
+  }
+
+  /**
+   * Uses the token of a login, unless another login was faster. Calls and streams already use that
+   * one.
+   */
+  #acceptToken(login: Attempt, token: string): boolean {
+    const isFirst = this.#needsLogin || this.#token === login.token;
+    if (isFirst) this.#token = token;
+    return isFirst;
   }
 
   #renewAfter(delay: number, ttlMs: number): void {

@@ -5,14 +5,23 @@ import { createServer, type ServerResponse } from 'node:http';
 import type { AddressInfo, Socket } from 'node:net';
 
 export const refusal = JSON.stringify({ code: 'resource_exhausted', reason: 'RATE_LIMITED', message: 'too many', outcome: 'none' });
+export const noLeader = JSON.stringify({ code: 'unavailable', reason: 'NO_LEADER', message: 'no leader', outcome: 'none' });
+export const timeout = JSON.stringify({ code: 'unavailable', reason: 'TIMEOUT', message: 'too slow', outcome: 'unknown' });
+export const denial = JSON.stringify({ code: 'permission_denied', reason: 'PERMISSION_DENIED', message: 'denied', outcome: 'none' });
+
+type Fault = 'hangs' | 'no leader';
 
 /** A request that can still wait for its response. */
 export class Received {
   readonly at = performance.now();
   isOpen = true;
 
-  constructor(readonly target: string, readonly response: ServerResponse) {
+  constructor(readonly target: string, readonly connection: number, readonly response: ServerResponse) {
     response.once('close', () => (this.isOpen = false));
+  }
+
+  get authorization(): string | undefined {
+    return this.response.req.headers.authorization;
   }
 
   get isStream(): boolean {
@@ -33,14 +42,15 @@ export class FakeMember {
   hangs: (request: Received) => boolean = () => false;
   requests: Received[] = [];
   readonly sockets: Socket[] = [];
-  /** The requests of these connections are lost. */
-  dead: Socket[] = [];
+  /** The faults of single connections by their index, as behind a proxy. */
+  #faults: Fault[] = [];
   readonly #server = createServer({ keepAliveTimeout: 0 }, (incoming, response) => {
-    if (this.dead.includes(incoming.socket)) return;
-    const request = new Received(incoming.url ?? '', response);
+    const request = new Received(incoming.url ?? '', this.sockets.indexOf(incoming.socket), response);
+    const fault = this.#faults[request.connection];
     this.requests.push(request);
-    if (this.hangs(request)) return;
-    if (request.isStream) request.sendEvent(1);
+    if (this.hangs(request) || fault === 'hangs') return;
+    if (fault === 'no leader') request.respond(503, noLeader);
+    else if (request.isStream) request.sendEvent(1);
     else request.respond();
   });
 
@@ -58,6 +68,11 @@ export class FakeMember {
   kill(): void {
     this.#server.close();
     this.#server.closeAllConnections();
+  }
+
+  /** Gives a fault to the existing connections, and to a number of future ones. */
+  failConnections(fault: Fault, future = 0): void {
+    this.#faults = Array.from({ length: this.sockets.length + future }, () => fault);
   }
 
   received(path: string): Received[] {

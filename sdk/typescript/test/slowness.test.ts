@@ -2,27 +2,38 @@
 
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
 import { test, type TestContext } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { Budget } from '../src/budget.js';
 import { NoResponseError, unavailable } from '../src/errors.js';
 import { Client } from '../src/index.js';
+import { Pool } from '../src/pool.js';
 import { Reporter } from '../src/report.js';
 import { Resumption } from '../src/resumption.js';
-import { resolve } from '../src/settings.js';
+import { resolve, type Settings } from '../src/settings.js';
 import { Scope } from '../src/signals.js';
 import { Stream } from '../src/stream.js';
 import { Transport } from '../src/transport.js';
-import { FakeMember, refusal } from './fakes.js';
+import { denial, FakeMember, noLeader, refusal, timeout } from './fakes.js';
 import { relayed, until } from './support.js';
 
 const shortMs = 50;
 const longMs = 120_000;
+/** Less than the time after which a hanging login or a stream ends by itself. */
+const soonMs = 8000;
 
 /** Gives the client the time for requests that it must not send. */
 const settle = () => sleep(8 * shortMs);
 const times = <T>(count: number, start: () => Promise<T>) => Promise.all(Array.from({ length: count }, start));
+
+async function soon(work: Promise<unknown>): Promise<void> {
+  const isInTime = await Promise.race([work.then(() => true), sleep(soonMs, false, { ref: false })]);
+  assert(isInTime, 'the work has not finished in time');
+}
 
 function hang(...members: FakeMember[]): void {
   for (const member of members) member.hangs = () => true;
@@ -33,9 +44,10 @@ function resume(member: FakeMember): void {
 }
 
 /** Returns three members, and a client that knows some of them. Its tokens do not return. */
-async function setUp(t: TestContext, known = 3) {
+async function setUp(t: TestContext, known = 3, settings: Partial<Settings> = {}) {
   const members = [await FakeMember.start(), await FakeMember.start(), await FakeMember.start()] as const;
-  const transport = new Transport({ endpoints: members.slice(0, known).map(({ address }) => address).join() }, longMs, () => undefined);
+  const endpoints = members.slice(0, known).map(({ address }) => address).join();
+  const transport = new Transport({ ...settings, endpoints }, longMs, () => undefined);
   t.after(() => transport.close().then(() => members.forEach((member) => member.kill())));
   const tokens = { left: 6 };
   const delayMs = ({ isRenewal }: { isRenewal: boolean }) => (tokens.left > (isRenewal ? 0 : 3) ? 0 : longMs);
@@ -122,9 +134,9 @@ test('two hanging members cost two tokens', async (t) => {
 test('the only address has dead connections', async (t) => {
   const { a, tokens, read, renew } = await setUp(t, 1);
   await times(20, () => read(longMs));
-  a.dead = [...a.sockets];
+  a.failConnections('hangs');
   await times(10, () => renew(300));
-  assert.equal(tokens.left, 4);
+  assert.equal(tokens.left, 5);
 });
 
 test('definite errors are free', async (t) => {
@@ -231,6 +243,132 @@ test('streams resume after the renewal, and in turn', async (t) => {
   }
   await calls;
   assert.equal(b.received('/watch-lock?wait=50ms').length, 1);
+});
+
+/** Lets streams resume at the only member, which leaves its responses to the test. */
+async function breakStreams(t: TestContext, count: number) {
+  const { a, transport, tokens } = await setUp(t, 1);
+  const streams = Array.from({ length: count }, () => new Stream(transport, { method: 'GET', path: '/watch' }));
+  await Promise.all(streams.map((stream) => stream.read()));
+  tokens.left = 3;
+  hang(a);
+  a.requests = [];
+  for (const socket of a.sockets) socket.destroy();
+  const first = Promise.race(streams.map((stream) => stream.read()));
+  first.catch(() => undefined);
+  await until(() => a.requests.length > 0);
+  return { a, transport, first };
+}
+
+test('a hanging stream loses its turn, and a slow one keeps it', async (t) => {
+  const { a, first } = await breakStreams(t, 2);
+  await sleep(2500);
+  assert.equal(a.requests.length, 1);
+  resume(a);
+  await soon(first);
+});
+
+test('a stream has no turn during Retry-After', async (t) => {
+  const { a, transport } = await breakStreams(t, 1);
+  a.requests[0]!.respond(429, refusal, { 'Retry-After': 1000 });
+  await settle();
+  await soon(new Promise<void>((begin) => void transport.failover.resumption.takeTurn(begin, t.signal)));
+  assert.equal(a.requests.length, 1);
+});
+
+test('a write is sent with one token', async (t) => {
+  const directory = mkdtempSync(join(tmpdir(), 'concord-'));
+  t.after(() => rmSync(directory, { recursive: true }));
+  const tokenFile = join(directory, 'token');
+  writeFileSync(tokenFile, 'old', { mode: 0o600 });
+  const { a, b, transport, read } = await setUp(t, 2, { tokenFile });
+  hang(a, b);
+  const take = t.mock.method(Pool.prototype, 'take', async function (this: Pool, ...args: Parameters<Pool['take']>) {
+    take.mock.restore();
+    await until(() => b.requests.length > 0);
+    return this.take(...args);
+  });
+  transport.send({ method: 'POST', path: '/write', once: true }, { patienceMs: 1000 }).catch(() => undefined);
+  read(longMs).catch(() => undefined);
+  await until(() => a.requests.length > 0);
+  writeFileSync(tokenFile, 'new');
+  a.requests[0]!.respond(403, denial);
+  await until(() => a.received('/write').length > 0);
+  const writes = [...a.received('/write'), ...b.received('/write')];
+  assert.equal(new Set(writes.map(({ authorization }) => authorization)).size, 1);
+});
+
+test('behind a proxy, a refusal leaves all connections to the member', async (t) => {
+  const { a, tokens, read, renew } = await setUp(t, 1);
+  await times(5, () => read(longMs));
+  a.failConnections('no leader', 1);
+  await soon(renew(longMs));
+  assert.deepEqual([a.sockets.length, tokens.left], [7, 6]);
+});
+
+test('behind a proxy, a late refusal does not displace the working connection', async (t) => {
+  const { a, read, renew } = await setUp(t, 1);
+  await read(longMs);
+  a.failConnections('hangs');
+  await renew(500);
+  const winner = a.requests.at(-1)!.connection;
+  a.requests[1]!.respond(503, noLeader);
+  await settle();
+  await renew(500);
+  assert.deepEqual(a.requests.slice(-2).map(({ connection }) => connection), [winner, winner]);
+});
+
+test('a cluster without a leader gets few connections', async (t) => {
+  const { a, read } = await setUp(t, 1);
+  await times(10, () => read(longMs));
+  a.failConnections('no leader', 1000);
+  await times(10, () => assert.rejects(read(longMs, { timeoutMs: 3000 }), { name: 'UnavailableError' }));
+  const added = a.sockets.length - 10;
+  assert(added >= 1 && added <= 5, String(added));
+});
+
+test('the timeout of a busy cluster closes no connection', async (t) => {
+  const { a, read } = await setUp(t, 1);
+  hang(a);
+  const call = read(longMs);
+  await until(() => a.requests.length > 0);
+  resume(a);
+  a.requests[0]!.respond(503, timeout);
+  await call;
+  assert.equal(a.sockets.length, 1);
+});
+
+test('behind a proxy, a renewal tries a new connection after each patience', async (t) => {
+  const { a, read, renew } = await setUp(t, 1);
+  await times(3, () => read(longMs));
+  a.failConnections('hangs', 3);
+  await soon(renew(1000));
+  const renewals = a.received('/renewal');
+  assert.deepEqual(renewals.slice(1).map(({ connection }) => connection), [3, 4, 5, 6]);
+  assert(renewals.slice(0, -1).every(({ isOpen }) => isOpen));
+});
+
+test('behind a proxy, one token moves all streams', async (t) => {
+  const { transport, tokens } = await setUp(t, 1);
+  const streams = Array.from({ length: 12 }, () => new Stream(transport, { method: 'GET', path: '/watch' }));
+  await Promise.all(streams.map((stream) => stream.read()));
+  await soon(Promise.all(streams.map((stream) => stream.read())));
+  assert.equal(tokens.left, 5);
+});
+
+test('behind a proxy, a copy starts its own login', async (t) => {
+  const { a, transport, read } = await setUp(t, 1, { user: 'user', password: 'secret' });
+  hang(a);
+  const call = read(500);
+  await soon(until(() => a.requests.length === 2));
+  resume(a);
+  const [slow, fast] = a.requests;
+  fast!.respond(200, '{}', { 'Set-Cookie': 'concord=fast' });
+  await call;
+  assert(slow!.isOpen);
+  slow!.respond(200, '{}', { 'Set-Cookie': 'concord=slow' });
+  await settle();
+  assert.equal(transport.token, 'fast');
 });
 
 test('many streams resume together', () => {

@@ -22,6 +22,9 @@ class Attempt:
     is_paid: bool = False
     """A token of the budget has paid for the attempt, and for its connection."""
     needs_new_connection: bool = False
+    """Another connection to the endpoint is silent, and the idle ones can lead to the same member."""
+    is_replaced: bool = False
+    """Another connection to the endpoint has completed the call, so the loss of this one costs no token."""
     may_linger: bool = True
     """The request can finish after the end of its call, which saves its connection."""
     token: str = ""

@@ -14,7 +14,7 @@ from typing import Any, Generic, TypeVar
 
 from ._attempts import Attempt
 from ._errors import ConcordError, NoResponseError
-from ._failover import STALE_AFTER, Failover
+from ._failover import SLOW_AFTER, STALE_AFTER, Failover
 from ._settings import Endpoint
 from ._time import now, sleep
 
@@ -44,6 +44,8 @@ class Call(Generic[T]):
         self._open: dict[Attempt, asyncio.Task[T]] = {}
         self._woken = asyncio.Event()
         self._turn: asyncio.Task[None] | None = None
+        self._turn_attempt: Attempt | None = None
+        """The first attempt in the turn. Further ones do not extend the turn."""
         self._tries = 0
         self._is_free = True
         """The next attempt is the first, or follows a definite error."""
@@ -71,6 +73,8 @@ class Call(Generic[T]):
             self._woken.clear()
             if ended := next((attempt for attempt, task in self._open.items() if task.done()), None):
                 return ended
+            if self._turn_left() <= 0:
+                self._end_turn()
             left = self._deadline - now()
             if left <= 0:
                 receiving = self._patience_left([attempt for attempt in self._open if attempt.status])
@@ -78,7 +82,7 @@ class Call(Generic[T]):
                     break
                 await sleep(receiving, unless=self._woken)
             elif (patience := self._patience_left(list(self._open))) > 0:
-                await sleep(min(left, patience), unless=self._woken)
+                await sleep(min(left, patience, self._turn_left()), unless=self._woken)
             elif not self._has_turn():
                 await sleep(left, unless=self._woken)
             else:
@@ -136,10 +140,17 @@ class Call(Generic[T]):
             self._turn.add_done_callback(lambda _: self._woken.set())
         return self._turn.done()
 
+    def _turn_left(self) -> float:
+        attempt = self._turn_attempt
+        if not attempt:
+            return math.inf
+        multiple = 1 if attempt.is_paid else SLOW_AFTER  # ``plan_copy`` already keeps other copies from a slow member
+        return multiple * attempt.patience - attempt.silence
+
     def _end_turn(self) -> None:
         if self._turn:
             self._turn.cancel()
-            self._turn = None
+            self._turn = self._turn_attempt = None
             self._failover.resumption.end_turn(self)
 
     async def _send_or_wait(self) -> None:
@@ -149,7 +160,9 @@ class Call(Generic[T]):
         endpoints = await members.best_first(self._deadline - now())
         is_outdated = self._woken.is_set() or now() >= self._deadline
         if not is_outdated and (delay := self._send(endpoints)) > 0:
-            await self._failover.budget.wait(min(delay, self._deadline - now()), self._woken)
+            if not self._turn_attempt:
+                self._end_turn()
+            await self._failover.budget.wait(min(delay, self._deadline - now(), self._turn_left()), self._woken)
 
     def _send(self, endpoints: list[Endpoint]) -> float:
         """Start an attempt and return 0, or return the seconds after which that may be possible."""
@@ -175,11 +188,13 @@ class Call(Generic[T]):
 
     def _send_copy(self, candidates: list[Endpoint], endpoints: list[Endpoint]) -> float:
         budget, is_renewal = self._failover.budget, self._kind is Kind.RENEWAL
-        endpoint, delay = self._failover.plan_copy(candidates, self._patience_among(endpoints))
+        is_urgent = is_renewal and len(endpoints) == 1  # only another connection can reach another member
+        endpoint, delay = self._failover.plan_copy(candidates, self._patience_among(endpoints), self.silent, is_urgent=is_urgent)
         if delay > 0 or not budget.take(is_renewal=is_renewal):
             return max(delay, budget.delay(is_renewal=is_renewal))
         copy = self._attempt(endpoint, endpoints)
         copy.is_paid = True
+        copy.needs_new_connection = any(attempt.endpoint == endpoint for attempt in self.silent)
         self._failover.record_copy(copy)
         return self._start(copy)
 
@@ -200,6 +215,8 @@ class Call(Generic[T]):
 
     def _start(self, attempt: Attempt) -> float:
         self._add(attempt, self._run(attempt))
+        if self._turn and not self._turn_attempt:
+            self._turn_attempt = attempt
         return 0
 
     def _add(self, attempt: Attempt, work: Coroutine[Any, Any, T]) -> None:

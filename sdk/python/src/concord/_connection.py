@@ -31,6 +31,8 @@ class Connection(asyncio.Protocol):
         self._unread = 0
         self.closed = False
         self.received_at = now()
+        self.worked_at = now()
+        """The end of the handshake, or the last response that was not a failure of the member."""
 
     @classmethod
     async def open(cls, endpoint: Endpoint, tls: ssl.SSLContext | None, server_name: str, patience: float) -> Self:
@@ -41,7 +43,7 @@ class Connection(asyncio.Protocol):
                 await asyncio.get_running_loop().create_connection(
                     lambda: connection, endpoint.address or endpoint.host, endpoint.port, ssl=tls, server_hostname=name
                 )
-        connection.received_at = now()
+        connection.received_at = connection.worked_at = now()
         return connection
 
     async def request(self, method: str, target: str, headers: Mapping[str, str], body: bytes) -> h11.Response:

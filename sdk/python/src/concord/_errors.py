@@ -1,5 +1,6 @@
 """The exceptions of the library."""
 
+from http import HTTPStatus
 from typing import Any
 
 
@@ -102,6 +103,11 @@ def is_temporary(error: ConcordError) -> bool:
     if error.reason in ("REQUEST_TOO_OLD", "NO_SPACE", "QUOTA_EXCEEDED"):
         return False
     return error.code in ("unavailable", "canceled", "resource_exhausted", "data_loss") or error.reason == "AUTH_OLD_REVISION"
+
+
+def is_out_of_service(status: int, error: ConcordError) -> bool:
+    """Report whether a response shows that its member cannot serve now, and not that the cluster is busy or rejects the caller."""
+    return status == HTTPStatus.SERVICE_UNAVAILABLE and error.reason not in ("TIMEOUT", "TOKEN_SUSPENDED")
 
 
 def is_timeout(error: Exception) -> bool:

@@ -20,6 +20,8 @@ T = TypeVar("T")
 _MAX_LINGERING = 32
 STALE_AFTER = 3
 """A new copy can replace one that has been silent for this multiple of the patience. Its connection may be dead."""
+SLOW_AFTER = 2
+"""For this multiple of the patience, other calls take a silent attempt for a slow one, and leave its member to it."""
 
 
 class Failover:
@@ -77,14 +79,22 @@ class Failover:
         if task := self._open.get(attempt):
             task.cancel()
 
-    def plan_copy(self, endpoints: Sequence[Endpoint], patience: float) -> tuple[Endpoint, float]:
-        """Return the member for the next copy, and the seconds for which the open copies delay it."""
+    def plan_copy(
+        self, endpoints: Sequence[Endpoint], patience: float, own: Sequence[Attempt], *, is_urgent: bool
+    ) -> tuple[Endpoint, float]:
+        """Return the member for the next copy, and the seconds for which the open copies delay it.
+
+        ``own`` are the silent attempts of the call. An urgent call waits for no copy longer than its patience.
+        """
         # All calls await the result of one copy, so that they need one token together.
         shared = max([0, *(copy.started_at + patience - now() for copy in self._copies.values() if not copy.is_settled)])
 
         def delay_at(endpoint: Endpoint) -> float:
             copy = self._copies.get(endpoint)
-            return max(shared, STALE_AFTER * patience - copy.silence) if copy and self._is_unanswered(copy) else shared
+            if is_urgent or not copy or not self._is_unanswered(copy):
+                return shared
+            multiple = STALE_AFTER if copy in own else SLOW_AFTER  # a request that hangs everywhere must not take each token
+            return max(shared, multiple * patience - copy.silence)
 
         def ignored_at(endpoint: Endpoint) -> float:
             copy = self._copies.get(endpoint)
@@ -95,10 +105,11 @@ class Failover:
 
     def record_copy(self, copy: Attempt) -> None:
         """Register a paid attempt before its start. It replaces a stale one."""
-        stale = self._copies.get(copy.endpoint)
-        if stale and self._is_unanswered(stale):
-            self.give_up(stale)
+        last = self._copies.get(copy.endpoint)
+        if last and self._is_unanswered(last):
             copy.needs_new_connection = True
+            if last.silence >= STALE_AFTER * copy.patience:
+                self.give_up(last)
         self._copies[copy.endpoint] = copy
 
     def may_follow(self, best: Endpoint, silent: Sequence[Attempt]) -> bool:
@@ -115,6 +126,8 @@ class Failover:
             is_at_current = attempt.endpoint in self.members.ranked()[:1] and attempt.heard_at > self._moved_at
             if is_at_current:
                 self._move(attempt, winner)
+        for attempt in silent:
+            attempt.is_replaced = attempt.endpoint == winner.endpoint
         self.members.failures[winner.endpoint] = 0
         self._responded_at[winner.endpoint] = now()
 

@@ -12,6 +12,7 @@ from ._budget import Budget
 from ._connection import Connection
 from ._errors import ConcordError, NoResponseError, SettingsError, unavailable
 from ._members import Members
+from ._refusals import Refusals
 from ._settings import Endpoint
 from ._time import now
 
@@ -37,16 +38,17 @@ class Pool:
         self._idle: defaultdict[Endpoint, list[Connection]] = defaultdict(list)
         self._spare: defaultdict[Endpoint, list[_Handshake]] = defaultdict(list)
         self._trusted_since: dict[Endpoint, float] = {}
+        self._refusals: defaultdict[Endpoint, Refusals] = defaultdict(Refusals)
         self._given_up: Counter[Endpoint] = Counter()
         """The connections that were closed after a timeout. The replacement of each costs a token."""
 
     async def take(self, attempt: Attempt) -> Connection:
         endpoint = attempt.endpoint
         while not self._closed:
+            self._tidy(endpoint)
             if not attempt.needs_new_connection:
-                self._tidy(endpoint)
                 if self._idle[endpoint]:
-                    return self._idle[endpoint].pop()
+                    return await self._reuse_or_replace(self._idle[endpoint].pop())
                 if self._spare[endpoint]:
                     return await self._finish(endpoint, self._spare[endpoint].pop())
             if self._may_connect(attempt):
@@ -69,16 +71,23 @@ class Pool:
         """Close the connection of an attempt that nobody awaits."""
         if not attempt.connection or attempt.connection.closed:
             return
-        if attempt.is_overdue:
+        if attempt.is_overdue and not attempt.is_replaced:
             self._given_up[attempt.endpoint] += 1
         attempt.connection.close()
+
+    def record_success(self, connection: Connection) -> None:
+        connection.worked_at = now()
+        self._refusals[connection.endpoint].record_success()
+
+    def record_refusal(self, connection: Connection) -> None:
+        self._refusals[connection.endpoint].record(connection)
 
     def forgive(self, endpoint: Endpoint) -> None:
         """Make new connections free again, because the member no longer causes timeouts."""
         self._given_up.pop(endpoint, None)
 
     def distrust(self, endpoint: Endpoint, before: float) -> None:
-        """Drop the idle connections and spare handshakes that have been silent since a time."""
+        """Drop the idle connections and spare handshakes that have not worked since a time."""
         self._trusted_since[endpoint] = before
 
     def close(self) -> None:
@@ -87,6 +96,14 @@ class Pool:
             handshake.cancel()
         for connection in self._connections:
             connection.close()
+
+    async def _reuse_or_replace(self, connection: Connection) -> Connection:
+        endpoint = connection.endpoint
+        refusals = self._refusals[endpoint]
+        if refusals.suspects(connection) and refusals.take_replacement():
+            connection.close()
+            return await self._finish(endpoint, self._start_handshake(endpoint))
+        return connection
 
     def _may_connect(self, attempt: Attempt) -> bool:
         if not self._given_up[attempt.endpoint]:
@@ -104,7 +121,7 @@ class Pool:
             connection.close()
 
     def _tidy(self, endpoint: Endpoint) -> None:
-        """Collect the finished handshakes, and remove what is closed or distrusted."""
+        """Collect the finished handshakes, remove what is closed or distrusted, and put the best connection last."""
         trusted_since = self._trusted_since.get(endpoint, -math.inf)
         for handshake in self._spare.pop(endpoint, []):
             task = handshake.task
@@ -116,9 +133,10 @@ class Pool:
             else:
                 self._spare[endpoint].append(handshake)
         for connection in self._idle[endpoint]:
-            if connection.received_at < trusted_since:
+            if connection.worked_at < trusted_since:
                 connection.close()
         self._idle[endpoint] = [connection for connection in self._idle[endpoint] if not connection.closed]
+        self._idle[endpoint].sort(key=lambda connection: connection.worked_at)
 
     def _start_handshake(self, endpoint: Endpoint) -> _Handshake:
         self._reload_tls(endpoint)

@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Itera
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
+from http import HTTPStatus
 from typing import Any, NamedTuple, Self, TypeVar
 from weakref import ref
 
@@ -17,7 +18,17 @@ import h11
 from ._attempts import LINGER, PATIENCE, Attempt
 from ._budget import PROMPT_SECONDS
 from ._call import Call, Kind
-from ._errors import AccessError, ClosedError, ConcordError, NoResponseError, SettingsError, from_json, is_temporary, unavailable
+from ._errors import (
+    AccessError,
+    ClosedError,
+    ConcordError,
+    NoResponseError,
+    SettingsError,
+    from_json,
+    is_out_of_service,
+    is_temporary,
+    unavailable,
+)
 from ._failover import Failover
 from ._failures import log
 from ._jwt import JWTSource
@@ -67,7 +78,8 @@ class Transport:
         self._renewal: asyncio.TimerHandle | None = None
         self._renewing: asyncio.Task[None] | None = None
         self._logs_in = self._needs_login = bool(settings.user or self._jwt)
-        self._logins: dict[Endpoint, asyncio.Task[_FailedLogin | None]] = {}
+        self._logins: dict[asyncio.Task[_FailedLogin | None], Endpoint] = {}
+        """The running logins, oldest first."""
         self._denier: Endpoint | None = None
         # Members retain only the latest results of each client ID, so each sequence has one open
         # request at most.
@@ -96,7 +108,7 @@ class Transport:
         try:
             await asyncio.gather(*(resource.close() for resource in self.resources))
         finally:
-            for work in (self._renewal, self._renewing, *self._logins.values()):
+            for work in (self._renewal, self._renewing, *self._logins):
                 if work:
                     work.cancel()
             self.failover.close()
@@ -169,6 +181,9 @@ class Transport:
                 # would repeat the write.
                 raise unavailable("the token was replaced during the call; the write may or may not have happened", outcome_unknown=True)
             token = attempt.token = self._token
+            for earlier in call.silent:
+                if has_other_token and not earlier.is_sent:  # it must not send the old token when it gets its connection
+                    earlier.token = token
             return self._run_logged_in(run, attempt)
 
         call, is_cancelled = Call(self.failover, start, kind, timeout, patience), False
@@ -209,6 +224,7 @@ class Transport:
         if self._needs_login:
             await self._await_login(attempt)
             attempt.progressed_at = now()
+            attempt.needs_new_connection = False  # that of the login works
         if self._logs_in:
             attempt.token = self._token
         return await run(attempt)
@@ -247,16 +263,18 @@ class Transport:
         headers = {"Accept": "application/json", "User-Agent": "concord-python", **request.headers}
         if content:
             headers["Content-Type"] = "application/octet-stream" if isinstance(request.body, bytes) else "application/json"
-        if attempt.token:
-            headers["Authorization"] = f"Bearer {attempt.token}"
         pool = self.failover.pool
         connection = attempt.connection = await pool.take(attempt)
+        if attempt.token:  # it can change until the attempt is sent
+            headers["Authorization"] = f"Bearer {attempt.token}"
         attempt.progressed_at = now()
         attempt.delay = request.delay
         attempt.is_sent = True
         try:
             response = await connection.request(request.method, target, headers, content)
             self._record_head(attempt, response)
+            if response.status_code < HTTPStatus.INTERNAL_SERVER_ERROR:
+                pool.record_success(connection)
             if response.status_code < 300:
                 yield response
                 return
@@ -268,7 +286,10 @@ class Transport:
             if attempt.connection:
                 connection.close()
             raise
-        raise from_json(body)
+        error = from_json(body)
+        if is_out_of_service(attempt.status, error):
+            pool.record_refusal(connection)
+        raise error
 
     def _record_head(self, attempt: Attempt, response: h11.Response) -> None:
         attempt.status = response.status_code
@@ -292,15 +313,21 @@ class Transport:
         return body
 
     async def _await_login(self, attempt: Attempt) -> None:
-        """Calls share the login at a member. It outlives a call whose timeout ends, so that a later call can use it."""
-        if not (login := self._logins.get(attempt.endpoint)):
-            login = self._logins[attempt.endpoint] = asyncio.create_task(self._log_in(replace(attempt)))
+        """Calls share the newest login at an endpoint, but a paid copy starts its own. A login outlives its call, for later ones."""
+        running = [login for login, endpoint in self._logins.items() if endpoint == attempt.endpoint and not login.done()]
+        login = running[-1] if running and not attempt.is_paid else self._start_login(attempt)
         await asyncio.wait([login])
         if login.cancelled():
             raise unavailable("the login has not finished")
         if refusal := login.result():
             attempt.status, attempt.retry_at = refusal.attempt.status, refusal.attempt.retry_at
             raise copy.copy(refusal.error)  # each call sets its own outcome
+
+    def _start_login(self, attempt: Attempt) -> asyncio.Task[_FailedLogin | None]:
+        login = asyncio.create_task(self._log_in(replace(attempt)))
+        self._logins[login] = attempt.endpoint
+        login.add_done_callback(self._logins.pop)
+        return login
 
     async def _log_in(self, attempt: Attempt) -> _FailedLogin | None:
         """Return the error, because no call may be left to catch it."""
@@ -316,8 +343,6 @@ class Transport:
             if error.reason != "AUTH_NOT_ENABLED":
                 error.outcome_unknown = False  # the request of the caller was not sent
                 return _FailedLogin(attempt, error)
-        finally:
-            del self._logins[attempt.endpoint]
         self._needs_login = False
         return None
 
@@ -327,7 +352,7 @@ class Transport:
         async with self.exchange(attempt, request) as response:
             await self._read_json(attempt)
         cookies = (value.decode() for name, value in response.headers if name == b"set-cookie" and value.startswith(b"concord"))
-        self._token = next(cookies, "").partition(";")[0].partition("=")[2]
+        self._accept_token(attempt, next(cookies, "").partition(";")[0].partition("=")[2])
 
     async def _send_jwt(self, source: JWTSource, attempt: Attempt) -> None:
         """Log in, or extend the token. An extended token remains the same, so streams continue."""
@@ -336,8 +361,16 @@ class Transport:
         request = Request("POST", "/v1/login/jwt", body={"jwt": jwt, "token": self._token, "awaits_jwt": awaits_jwt})
         async with self.exchange(attempt, request):
             login = await self._read_json(attempt)
-        self._token, ttl = login["token"], login["ttl_ms"] / 1000
-        self._renew_after(ttl / 3, source, ttl)
+        if self._accept_token(attempt, login["token"]):
+            ttl = login["ttl_ms"] / 1000
+            self._renew_after(ttl / 3, source, ttl)
+
+    def _accept_token(self, login: Attempt, token: str) -> bool:
+        """Use the token of a login, unless another login was faster. Calls and streams already use that one."""
+        is_first = self._needs_login or self._token == login.token
+        if is_first:
+            self._token = token
+        return is_first
 
     def _renew_after(self, seconds: float, source: JWTSource, ttl: float) -> None:
         owner = ref(self)  # the timer must not retain a client that was never closed
