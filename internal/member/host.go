@@ -44,7 +44,7 @@ type Handle struct{ node *Node }
 // NewHandle returns the handle of n.
 func NewHandle(n *Node) Handle { return Handle{node: n} }
 
-func (h Handle) door() Door { return Door{node: h.node} }
+func (h Handle) door() Door { return Door(h) }
 
 // Owner is a type that embeds a [Handle], such as concord.Node.
 type Owner interface{ door() Door }

@@ -5,7 +5,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/member/memlimit"
 	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/sys/wakeup"
@@ -66,7 +65,10 @@ func (n *Node) pauseMeasuring(ctx context.Context, interval time.Duration) {
 	idle, cancel := context.WithDeadline(ctx, wakeup.Next(time.Second))
 	defer cancel()
 	_ = n.replica.WaitApplied(idle, next) // after an error, only the interval applies
-	retry.Sleep(ctx, time.Until(due))
+	select {
+	case <-time.After(time.Until(due)):
+	case <-ctx.Done():
+	}
 }
 
 // reclaimableBytes returns how much memory becomes free after a compaction for lack of memory, once

@@ -87,11 +87,15 @@ func handlesError(assignment *ast.AssignStmt, condition ast.Expr) bool {
 	return false
 }
 
+// guardFile has the only init function. It is the entry point of a separate process, which must not
+// run the initializers of the other packages.
+const guardFile = "internal/sys/childprocess/guard_unix.go"
+
 // checkInitFunctions reports init functions, which run without a visible call.
 func checkInitFunctions(t *tree) []finding {
 	var out []finding
 	for _, f := range t.files {
-		if f.generated {
+		if f.generated || f.path == guardFile {
 			continue
 		}
 		for _, d := range f.syntax.Decls {

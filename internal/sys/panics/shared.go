@@ -70,6 +70,7 @@ var shared = []string{
 	"internal/server/limits.(*callerRegistry)",
 	"internal/server/limits.(*callerTable",
 	"internal/server/limits.(*connTable)",
+	"internal/server/limits.(*connUsage)",
 	"internal/server/limits.(*cost)",
 	"internal/server/limits.(*deferredCalls)",
 	"internal/server/limits.(*incompleteLimit)",

@@ -150,7 +150,8 @@ func checkSlowdown(factor int) error {
 	passed := time.Duration(after.Nano() - before.Nano())
 	for clock, measured := range map[string]time.Duration{"monotonic": ended.Sub(began), "wall": ended.Round(0).Sub(began.Round(0))} {
 		if (measured*time.Duration(factor) - passed).Abs() > passed/10 {
-			return fmt.Errorf("the %s clock has advanced by %v in %v, although it should be %d times slower", clock, measured, passed, factor)
+			return fmt.Errorf("the %s clock has advanced by %v in %v, although it should be %d times slower",
+				clock, measured, passed, factor)
 		}
 	}
 	return nil
