@@ -112,8 +112,9 @@ func (n *Node) limitDiskUse(ctx context.Context) error {
 		mayTry := !time.Now().Before(notBefore) || data < dataAtFailure/2
 		_, journalTooLarge := n.journal.Limit()
 		snapshotFits, diskIsLow := n.snapshotSpace()
-		// A snapshot that does not fit would only fill the disk. But its size is an estimate, and only
-		// a snapshot releases the log, so the member tries before it loses writes or its history.
+		// A snapshot that does not fit would only fill the disk. But its size is an estimate,
+		// and only a snapshot releases the log, so the member tries before it loses writes or
+		// its history.
 		isUrgent := journalTooLarge || n.wal.DiskFull()
 		needsSpace := isUrgent || used > n.maxDiskUse() || hasObsoleteLog && diskIsLow
 		canRemove := !takesSnapshot || snapshotFits || isUrgent
