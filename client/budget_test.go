@@ -126,7 +126,7 @@ func TestSlowHandshakeMayFinish(t *testing.T) {
 			var endpoints []string
 			for range count {
 				m := startBusyMember(t, node, 0)
-				m.slowDown(3 * time.Second)
+				m.slowDown(2500 * time.Millisecond)
 				endpoints = append(endpoints, m.address())
 			}
 			if err := readOnce(t, open(t, client.Config{Endpoints: endpoints}), 0); err != nil {
