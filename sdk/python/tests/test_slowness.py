@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import socket
 import subprocess
 import sys
 import tempfile
@@ -382,6 +383,15 @@ class Proxy(Cluster):
         self.a.requests[0].respond(503, TIMEOUT)
         await call
         self.assertEqual(len(self.a.writers), 1)
+
+    async def test_dead_second_address_does_not_delay_the_new_connections(self) -> None:
+        unserved = self.enterContext(socket.socket())
+        unserved.bind(("127.0.0.1", 0))
+        self.transport = Transport(resolve([self.a.address, f"127.0.0.1:{unserved.getsockname()[1]}"], {}), LONG)
+        self.addAsyncCleanup(self.transport.close)
+        await self.open_connections(1)
+        self.a.fail_connections("hangs", future=3)
+        await asyncio.wait_for(self.renew(1), SOON)
 
     async def test_renewal_tries_a_new_connection_after_each_patience(self) -> None:
         await self.open_connections(3)

@@ -45,6 +45,8 @@ export class Call<T> {
    * call from a member.
    */
   readonly #refused = new Set<Endpoint>();
+  /** The members to which this call could not connect. */
+  readonly #down = new Set<Endpoint>();
   #nextRoundAt = Infinity;
   readonly #retryAt = new Map<Endpoint, number>();
 
@@ -106,6 +108,7 @@ export class Call<T> {
     this.failures.set(attempt.endpoint, error);
     this.#endTurn();
     if (error instanceof NoResponseError) return this.#failover.settle(attempt);
+    if (!attempt.isSent && attempt.status === 0) this.#down.add(attempt.endpoint);
     this.repeat(attempt);
     this.#refused.add(attempt.endpoint);
     this.#retryAt.set(attempt.endpoint, attempt.retryAt);
@@ -185,16 +188,15 @@ export class Call<T> {
     if (best === endpoints[0] && this.#failover.mayFollow(best, this.silent)) return this.#start(this.#attempt(best, endpoints));
     // While the other members refuse, as in an election, one of them will probably be first.
     const isStale = this.silent.every((attempt) => attempt.silenceMs >= staleAfter * attempt.patienceMs);
-    if (this.#isFree && !isStale) return untilRoundMs;
+    const awaitsElection = this.#isFree && !isStale;
+    if (awaitsElection && !this.#isUrgent(endpoints)) return untilRoundMs;
     return Math.min(this.#sendCopy(untried.length > 0 ? untried : usable, endpoints), untilRoundMs);
   }
 
   #sendCopy(candidates: Endpoint[], endpoints: Endpoint[]): number {
     const { budget } = this.#failover;
     const work = { isRenewal: this.#plan.kind === 'renewal' };
-    // With one endpoint, only another connection can reach another member.
-    const isUrgent = work.isRenewal && endpoints.length === 1;
-    const plan = this.#failover.planCopy(candidates, this.#patienceAmong(endpoints), this.silent, isUrgent);
+    const plan = this.#failover.planCopy(candidates, this.#patienceAmong(endpoints), this.silent, this.#isUrgent(endpoints));
     if (!plan) return Infinity;
     if (plan.delayMs > 0 || !budget.take(work)) return Math.max(plan.delayMs, budget.delayMs(work));
     const copy = this.#attempt(plan.endpoint, endpoints);
@@ -202,6 +204,12 @@ export class Call<T> {
     copy.needsNewConnection = this.silent.some(({ endpoint }) => endpoint === plan.endpoint);
     this.#failover.recordCopy(copy);
     return this.#start(copy);
+  }
+
+  /** Whether a renewal has one endpoint left, so that only another connection can reach another member. */
+  #isUrgent(endpoints: Endpoint[]): boolean {
+    const reachable = endpoints.filter((endpoint) => !this.#down.has(endpoint));
+    return this.#plan.kind === 'renewal' && reachable.length === 1;
   }
 
   #isUsable(endpoint: Endpoint): boolean {

@@ -348,6 +348,14 @@ test('behind a proxy, a renewal tries a new connection after each patience', asy
   assert(renewals.slice(0, -1).every(({ isOpen }) => isOpen));
 });
 
+test('behind a proxy, a dead second address does not delay the new connections', async (t) => {
+  const { a, b, read, renew } = await setUp(t, 2);
+  await read(longMs);
+  b.kill();
+  a.failConnections('hangs', 3);
+  await soon(renew(1000));
+});
+
 test('behind a proxy, one token moves all streams', async (t) => {
   const { transport, tokens } = await setUp(t, 1);
   const streams = Array.from({ length: 12 }, () => new Stream(transport, { method: 'GET', path: '/watch' }));

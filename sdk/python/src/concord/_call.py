@@ -53,6 +53,8 @@ class Call(Generic[T]):
         """The members whose last attempt is silent."""
         self._refused: set[Endpoint] = set()
         """The members with a definite error in this round. The failures of other calls must not keep this call from a member."""
+        self._down: set[Endpoint] = set()
+        """The members to which this call could not connect."""
         self._next_round_at = math.inf
         self._retry_at: dict[Endpoint, float] = {}
         failover.calls.add(self._woken)
@@ -112,6 +114,8 @@ class Call(Generic[T]):
         self._end_turn()
         if isinstance(error, NoResponseError):
             return
+        if not attempt.is_sent and not attempt.status:
+            self._down.add(attempt.endpoint)
         self.repeat(attempt)
         self._refused.add(attempt.endpoint)
         self._retry_at[attempt.endpoint] = attempt.retry_at
@@ -182,13 +186,14 @@ class Call(Generic[T]):
             return self._start(self._attempt(usable[0], endpoints))
         # While the other members refuse, as in an election, one of them will probably be first.
         is_stale = all(attempt.silence >= STALE_AFTER * attempt.patience for attempt in self.silent)
-        if self._is_free and not is_stale:
+        awaits_election = self._is_free and not is_stale
+        if awaits_election and not self._is_urgent(endpoints):
             return self._next_round_at - now()
         return min(self._send_copy(untried or usable, endpoints), self._next_round_at - now())
 
     def _send_copy(self, candidates: list[Endpoint], endpoints: list[Endpoint]) -> float:
         budget, is_renewal = self._failover.budget, self._kind is Kind.RENEWAL
-        is_urgent = is_renewal and len(endpoints) == 1  # only another connection can reach another member
+        is_urgent = self._is_urgent(endpoints)
         endpoint, delay = self._failover.plan_copy(candidates, self._patience_among(endpoints), self.silent, is_urgent=is_urgent)
         if delay > 0 or not budget.take(is_renewal=is_renewal):
             return max(delay, budget.delay(is_renewal=is_renewal))
@@ -197,6 +202,10 @@ class Call(Generic[T]):
         copy.needs_new_connection = any(attempt.endpoint == endpoint for attempt in self.silent)
         self._failover.record_copy(copy)
         return self._start(copy)
+
+    def _is_urgent(self, endpoints: list[Endpoint]) -> bool:
+        """Whether a renewal has one endpoint left, so that only another connection can reach another member."""
+        return self._kind is Kind.RENEWAL and len(set(endpoints) - self._down) == 1
 
     def _is_usable(self, endpoint: Endpoint) -> bool:
         return endpoint not in self._refused and self._retry_at.get(endpoint, -math.inf) <= now()
