@@ -56,9 +56,7 @@ func TestRequestsBeyondTheMemoryOfClientsAreRefused(t *testing.T) {
 		"stream":   {2 * largeSize, func(p poolClient) error { return p.callWithPadding("Observe", largeSize) }},
 	} {
 		virtual.Subtest(t, name, func(t *testing.T) {
-			member := withMemory(0, limit)
-			member.figures.Memory.Full = true // the clients have only their minimum
-			p := startPoolsOf(t, member)
+			p := startPools(t, limit)
 			fitting := ofClients / c.bytes
 			ended, refused := make(chan error, 2*fitting), 0
 			for range 2 * fitting {

@@ -111,6 +111,25 @@ func putHeader(size int) string {
 	return fmt.Sprintf("PUT /v1/keys/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n", size)
 }
 
+func TestWaitingUploadsLeaveHalfOfTheConnections(t *testing.T) {
+	t.Parallel()
+	s, send := startWithBusyPool(t, 8)
+	for range 4 {
+		send(putHeader(300_000))
+	}
+	poll.Until(t, "let the uploads wait", func() bool { return s.limits.Requests.Waiting() == 4 })
+	conn := send(putHeader(300_000))
+	must(t, conn.SetReadDeadline(time.Now().Add(20*time.Second)))
+	_, err := conn.Write(make([]byte, 300_000))
+	must(t, err)
+	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
+	must(t, err)
+	must(t, resp.Body.Close())
+	if waiting := s.limits.Requests.Waiting(); resp.StatusCode != http.StatusTooManyRequests || waiting != 4 {
+		t.Errorf("got %s and %d waiting uploads, want 429 and 4", resp.Status, waiting)
+	}
+}
+
 // Each waiting upload keeps its connection, so a crowd of them could fill the memory of clients.
 func TestUploadAboveItsShareIsRefused(t *testing.T) {
 	t.Parallel()

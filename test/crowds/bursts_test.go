@@ -5,17 +5,22 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 )
 
-// TestBurstsThatFit sends puts without a deadline from 1,000 callers at once. None may be refused.
+// TestBurstsThatFit sends puts without a deadline from 1,000 callers at once. None may be refused,
+// except by the smallest member, whose clients have 8 MiB: the calls alone need 12 MiB.
 func TestBurstsThatFit(t *testing.T) {
 	concord := products(t)[0]
 	for _, burst := range []struct{ memoryMiB, conns, puts, size int }{
-		{128, 20, 1000, 16_000}, {256, 1, 2000, 32_000}, {64, 1, 10_000, 256},
+		{128, 20, 1000, 16_000}, {256, 1, 2000, 32_000}, {64, 1, 10_000, 256}, {96, 1, 10_000, 256},
 		{768, 20, 1000, 16_000}, {768, 1, 2000, 32_000}, {768, 1, 10_000, 256},
 	} {
 		t.Run(fmt.Sprintf("%d puts of %d bytes in %d MiB", burst.puts, burst.size, burst.memoryMiB), func(t *testing.T) {
 			const callers = 1000
+			fits := burst.memoryMiB > 64
 			concord.memory = int64(burst.memoryMiB) << 20
 			s := concord.start(t, 1, 0)
 			clients := make([]*client, burst.conns)
@@ -28,16 +33,61 @@ func TestBurstsThatFit(t *testing.T) {
 			for i := range callers {
 				running.Go(func() {
 					for range burst.puts / callers {
-						failed.add(put.name, put.send(t.Context(), clients[i%len(clients)]))
+						err := put.send(t.Context(), clients[i%len(clients)])
+						if fits || !isRefusal(err) {
+							failed.add(put.name, err)
+						}
 					}
 				})
 			}
 			running.Wait()
 			t.Logf("%v, %d failures", time.Since(began).Round(10*time.Millisecond), failed.total())
 			failed.report(s)
-			if burst.memoryMiB > 64 { // in the smallest member, the resident program file outweighs the heap
+			if fits {
 				t.Logf("peak memory %d MiB", s.checkMemory())
+			} else {
+				t.Logf("peak memory %d MiB without the program file", s.checkMemoryWithoutProgram())
 			}
 		})
 	}
+}
+
+// checkMemoryWithoutProgram is checkMemory for the smallest member. Half of its resident memory is
+// the program file, which the kernel can drop, and whose size depends on the build.
+func (s *server) checkMemoryWithoutProgram() int64 {
+	peak, err := s.Members[0].Memory("VmHWM")
+	s.must(err)
+	program, err := s.Members[0].Memory("RssFile")
+	s.must(err)
+	used := peak - program
+	if most := s.memory * 3 / 4; used > most {
+		s.t.Errorf("the member has used %d MiB without its program file, want at most %d MiB", used>>20, most>>20)
+	}
+	return used >> 20
+}
+
+// TestBurstThatDoesNotFit checks that a member refuses puts, and closes no connection.
+func TestBurstThatDoesNotFit(t *testing.T) {
+	const conns, callersPerConn, rounds = 20, 20, 10
+	concord := products(t)[0]
+	concord.memory = 128 << 20
+	s := concord.start(t, 1, 0)
+	put := puts(200_000)[0]
+	var running sync.WaitGroup
+	var failed failures
+	for range conns {
+		c := s.newClient(nil)
+		for range callersPerConn {
+			running.Go(func() {
+				for range rounds {
+					// The old values can also fill the member, which is a refusal with the same code.
+					if err := put.send(t.Context(), c); status.Code(err) != codes.ResourceExhausted {
+						failed.add(put.name, err)
+					}
+				}
+			})
+		}
+	}
+	running.Wait()
+	failed.report(s)
 }

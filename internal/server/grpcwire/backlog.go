@@ -11,6 +11,9 @@ import (
 // backlog: calls whose handlers have not started. That includes calls that were refused for lack of
 // memory, until their status is sent. Admitted calls that wait for a queue or for a slow link are
 // no part of it, so they delay no other call.
+//
+// While the memory of clients is scarce, two such calls pause the reading, and so does a request
+// that was refused while it arrived. Further data could make the server close connections.
 
 const (
 	// maxBacklog is the number of calls at which the reading pauses.
@@ -20,6 +23,8 @@ const (
 	// maxReadPause bounds one pause, because a backlog can last: gRPC ignores new calls during its
 	// shutdown, and cannot send a status to a client that does not read.
 	maxReadPause = time.Second
+	// scarceInterval is the time between two checks during a pause for scarce memory.
+	scarceInterval = 2 * time.Millisecond
 )
 
 // backlog counts the backlog of one connection. Parser.mu guards count.
@@ -65,6 +70,7 @@ func (i *Parser) BeforeRead() {
 	for i.hasBacklog() {
 		select {
 		case <-i.backlog.shrunk:
+		case <-time.After(scarceInterval):
 		case <-pause.C:
 			return
 		}
@@ -75,7 +81,10 @@ func (i *Parser) BeforeRead() {
 func (i *Parser) hasBacklog() bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	return i.backlog.count >= maxBacklog && !i.closed && i.internals.countsQueues()
+	// One call of the backlog may need the rest of its headers, which a pause would hold back.
+	freesMemorySoon := i.backlog.count > 1 || i.account.HasRefusedRequests()
+	mustPause := i.backlog.count >= maxBacklog || freesMemorySoon && i.account.IsMemoryScarce()
+	return mustPause && !i.closed && i.internals.countsQueues()
 }
 
 // setBacklog adds the call of a stream to the backlog, or removes it.

@@ -207,7 +207,7 @@ func (i *Parser) frameStart() {
 			}
 			i.calls[f.streamID()] = c
 			i.backlog.set(c, true)
-			i.account.SetCalls(len(i.calls), true)
+			i.account.SetCalls(len(i.calls))
 			i.charge(c, PendingCallMemory+int64(f.length()))
 		}
 	case frameData:
@@ -288,7 +288,7 @@ func (i *Parser) endCall(stream uint32) {
 		c.messages.wake()
 		i.backlog.set(c, false)
 		delete(i.calls, stream)
-		i.account.SetCalls(len(i.calls), false)
+		i.account.SetCalls(len(i.calls))
 		*c = pendingCall{}
 		i.spare = c
 	}

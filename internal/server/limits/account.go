@@ -49,6 +49,10 @@ type Account struct {
 	// keyCalls contains the running and the waiting key calls, and keyCallCount counts both.
 	keyCalls     *workqueue.Queue
 	keyCallCount atomic.Int64
+	// refusedBytes is the size of the incomplete requests that were refused, and not dropped yet.
+	refusedBytes atomic.Int64
+	// lasting counts the streams, except those for renewals, and the calls that wait for others.
+	lasting atomic.Int64
 	// delayed counts the streams, watches and logins that wait for memory or for a rate limit.
 	delayed atomic.Int64
 	// afterResponse contains functions to call after the JSON gateway has sent a response. They
@@ -198,12 +202,15 @@ func (c *Account) Refused(cause, next string) {
 // RefusedRequest counts a request of this connection that has reached no handler.
 func (c *Account) RefusedRequest(r *diagnosis.Refusal) { c.limits.Refused(c.conn.RemoteAddr(), r) }
 
-// SetCalls sets the number of gRPC calls in progress. started is true if a call has just started.
-func (c *Account) SetCalls(n int, started bool) { c.usage.setCalls(n, started) }
+// SetCalls sets the number of gRPC calls in progress.
+func (c *Account) SetCalls(n int) { c.usage.setCalls(n) }
 
 // AddQueued counts queued messages towards the connection's memory usage. Pass their size when they
 // enter a queue, and the negative size when they leave it.
 func (c *Account) AddQueued(bytes int64) { c.usage.add(bytes) }
+
+// HasRefusedRequests reports whether incomplete requests that were refused still use memory.
+func (c *Account) HasRefusedRequests() bool { return c.refusedBytes.Load() > 0 }
 
 // ReceivedLarge adds the given number to the count of bytes that this client has sent in large
 // requests with a reservation.
@@ -217,12 +224,12 @@ func (c *Account) ReceivedHTTP(bytes int64) {
 }
 
 // RequestStarted records that the header of an HTTP/1 request is complete.
-func (c *Account) RequestStarted() { c.usage.setCalls(1, true) }
+func (c *Account) RequestStarted() { c.usage.setCalls(1) }
 
 // RequestEnded releases the memory of an HTTP/1 request after its response was sent.
 func (c *Account) RequestEnded() {
 	c.countHeader(-c.headerBytes.Load())
-	c.usage.setCalls(0, false)
+	c.usage.setCalls(0)
 	c.limits.Results.releaseConn(c)
 	c.afterResponse.run(false)
 }

@@ -5,6 +5,7 @@ import (
 	"path"
 	"strings"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 
 	"github.com/concord-kv/concord/internal/api/etcdapi"
@@ -47,7 +48,7 @@ func (l *Limits) limitUnary(service string, m *grpc.MethodDesc) {
 		s := l.identify(ctx, client)
 		s.class = class
 		s.resumes = resumes && client.Interface == gate.GRPC
-		l.assign(s)
+		account := l.assign(s)
 		// Wait for the rate limit before decoding the request, so that a large write holds no
 		// memory while it waits. The exception is a Range from a caller whose token has its own
 		// rate limit.
@@ -62,6 +63,7 @@ func (l *Limits) limitUnary(service string, m *grpc.MethodDesc) {
 			decode = s.countDecoded(decode)
 		}
 		if waits {
+			defer account.beginLasting()()
 			decode = l.countKept(ctx, decode, smallRequest)
 		}
 		began := l.clock()
@@ -113,7 +115,12 @@ func (l *Limits) openStream(name string, serve func(grpc.ServerStream) error, st
 	if _, err := l.admitRequest(stream.Context(), s); err != nil {
 		return etcdapi.StatusOf(err)
 	}
-	err := l.awaitStream(stream.Context(), s)
+	account := l.assign(s)
+	isLasting := name != pb.Lease_LeaseKeepAlive_FullMethodName
+	if isLasting {
+		defer account.beginLasting()()
+	}
+	err := l.awaitStream(stream.Context(), account, s, isLasting)
 	if err == nil {
 		err = l.addStream(s)
 	}
@@ -131,9 +138,9 @@ func (l *Limits) openStream(name string, serve func(grpc.ServerStream) error, st
 }
 
 // awaitStream applies the rule for the memory of clients to a new stream, which is already counted.
-func (l *Limits) awaitStream(ctx context.Context, s sender) error {
-	c := l.assign(s)
-	if c != nil && s.from.Interface == gate.GRPC && c.hasFewCalls() {
+func (l *Limits) awaitStream(ctx context.Context, c *Account, s sender, isLasting bool) error {
+	isGRPC := c != nil && s.from.Interface == gate.GRPC
+	if isGRPC && c.mayExceedShare(isLasting) {
 		return nil
 	}
 	return l.awaitShare(ctx, c, 0, kv.ErrTooManyStreams)
@@ -147,7 +154,7 @@ func (l *Limits) ServeCalls(name string, stream grpc.ServerStream, serve func(re
 	client := etcdapi.ClientOf(stream.Context())
 	s := l.identify(stream.Context(), client)
 	// The stream does not wait, because its client can send the calls separately.
-	if c := l.assign(s); c != nil && !c.hasFewCalls() && !c.fits(0) {
+	if c := l.assign(s); c != nil && !c.mayExceedShare(false) && !c.fits(0) {
 		l.limitReached("memory", l.open.budget.Load())
 		return etcdapi.StatusOf(l.reject(s, kv.ErrOverloaded))
 	}

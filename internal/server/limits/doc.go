@@ -10,14 +10,22 @@
 // a stream, and a watch:
 //
 //  1. It fits if its caller is within its fair share. Above it, it still fits if its connection is
-//     within an equal part of that share. A connection with few calls can always start a small one.
-//  2. If it does not fit, the server closes idle connections.
+//     within an equal part of that share. A connection with few calls can start a small one; once an
+//     overload has taken half of the spare memory, only one at a time. Streams and calls that wait
+//     for others do not count against a renewal or a call that ends by itself, which can end a wait.
+//  2. If it does not fit, the server closes connections that have been idle for some seconds.
+//     It closes more recent ones only while those without a call use three quarters of the budget.
 //  3. If it still does not fit, it is refused before it has done anything. A stream, a watch or a
 //     login instead waits for the end of an overload, because a refusal would end etcd's watches.
 //
 // A key call that fits can still wait behind the others of its connection, and counts less while it
-// does. Some memory is in use before the server can refuse it. If it makes the clients exceed the
-// budget, the server closes idle connections, and then those of the caller that uses the most.
+// does.
+//
+// Some memory is in use before the server can refuse it. While memory is scarce, the server reads
+// no more from a gRPC connection until it has freed that memory; see package grpcwire. If the
+// clients still exceed the budget, the calls that end by themselves borrow the free part of the
+// limit for incomplete messages. Beyond that, the server closes connections without a call, and
+// then those of the caller that uses the most.
 //
 // # The stages of a request
 //
@@ -44,4 +52,5 @@
 // quarters of the time until its deadline; behind the calls of its own connection, one quarter.
 //
 // A request is large above [LargeMessage], and then skips the stages "arrived" and "running".
+// Large HTTP requests that wait before their body may hold half of the possible connections.
 package limits

@@ -38,6 +38,14 @@ func newIncompleteLimit(most int64, tell func(cut uint64)) *incompleteLimit {
 
 func (l *incompleteLimit) now() int64 { return int64(time.Since(l.epoch)) }
 
+// free returns the unused part of the limit. l may be nil.
+func (l *incompleteLimit) free() int64 {
+	if l == nil {
+		return 0
+	}
+	return max(0, l.max-l.total.Load())
+}
+
 // isCrowded reports whether the remaining memory must be left to requests that need not wait.
 func (l *incompleteLimit) isCrowded() bool { return l.max > 0 && l.total.Load() > l.max-l.max/4 }
 
@@ -134,6 +142,7 @@ func (a *Source) setLocked(n int64) (full bool) {
 		return a.limit.total.Add(change) > a.limit.max && change > 0
 	}
 	if a.account != nil {
+		a.account.refusedBytes.Add(change)
 		a.account.AddQueued(change)
 	}
 	return false

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net/http"
 	"time"
 
@@ -69,7 +70,24 @@ func (l *Limits) reserveBeforeBody(ctx context.Context, from *Account, size int6
 		l.limitReached("waiting", l.open.budget.Load())
 		return nil, kv.ErrOverloaded
 	}
+	most := l.maxWaitingUploads()
+	if !acquire(&l.waitingUploads, most) {
+		l.limitReached("waiting", most)
+		return nil, kv.ErrOverloaded
+	}
+	defer l.waitingUploads.Add(-1)
 	return l.reserveRequest(ctx, from, size, nil)
+}
+
+// maxWaitingUploads leaves half of the connections and file descriptors to other requests.
+func (l *Limits) maxWaitingUploads() int64 {
+	connections := math.MaxInt
+	for _, limit := range []int{l.opts.Connections, l.open.descriptors} {
+		if limit > 0 {
+			connections = min(connections, limit)
+		}
+	}
+	return int64(max(1, connections/2))
 }
 
 func (l *Limits) reserveUnlessRefused(ctx context.Context, from *Account, size int64, arriving *Source) (*Reservation, error) {

@@ -87,6 +87,7 @@ type Limits struct {
 	addresses           keyedCounter
 	streamHandlers      sync.WaitGroup
 	connections         atomic.Int64
+	waitingUploads      atomic.Int64 // see reserveBeforeBody
 	rejectedConnections atomic.Uint64
 }
 
@@ -106,6 +107,7 @@ func New(o Options) *Limits {
 	}
 	l.addresses.max, l.open.onShed = l.cfg.Connections, l.callerShed
 	l.incomplete = newIncompleteLimit(l.cfg.ArrivingBytes, l.connectionClosed)
+	l.open.incomplete = l.incomplete
 	l.callers = newCallerRegistry()
 	l.observer = clients.New(o.Doctor, clients.Limits{Rate: l.cfg.Rate, Watches: l.cfg.Watches, Streams: l.cfg.Streams})
 	if o.Doctor != nil {

@@ -18,9 +18,11 @@ const (
 	spareShare = 8
 	// A caller may use freeFactor times the memory that it leaves free.
 	freeFactor = 31
-	// Idle connections may keep 1/idleShare of the budget. Otherwise each overload would disconnect
-	// the clients that are between two calls.
+	// Idle connections may keep 1/idleShare of the budget, because closing them would gain little.
 	idleShare = 16
+	// idleTime is how long a connection must have had no call before another one's request may close
+	// it. Otherwise each overload would disconnect the clients that are between two calls.
+	idleTime = 3 * time.Second
 	// fewCalls is how many calls and streams an ordinary program has on its connection.
 	fewCalls = 16
 	// recheckInterval is the time after which a delayed stream, watch or login tries again.
@@ -66,9 +68,37 @@ func (c *Account) fits(more int64) bool {
 	return true
 }
 
-// hasFewCalls reports whether a gRPC connection may start a small call or a stream even above its
-// share. A program whose watches fill its share can thus still read, write and renew its leases.
-func (c *Account) hasFewCalls() bool { return c.usage.calls.Load() <= fewCalls }
+// mayExceedShare reports whether a gRPC connection may start a small call or a stream even above
+// its share, because it has few calls. isLasting is true for one that [Account.lasting] counts.
+// In an overload, the few calls of many connections could exceed the budget, so each then keeps one.
+//
+// The others do not count the lasting ones. So a program whose watches or waiting locks fill its
+// share can still read, write, unlock and renew its leases.
+func (c *Account) mayExceedShare(isLasting bool) bool {
+	calls := c.usage.calls.Load()
+	if !isLasting {
+		calls -= c.lasting.Load()
+	}
+	if calls <= 1 {
+		return true
+	}
+	isCrowdedOut := c.table.isOverloaded() && c.IsMemoryScarce()
+	return calls <= fewCalls && !isCrowdedOut
+}
+
+// IsMemoryScarce reports whether the clients have taken half of the spare memory.
+func (c *Account) IsMemoryScarce() bool {
+	return c.table.isAboveBudget(c.table.budget.Load() / spareShare / 2)
+}
+
+// beginLasting counts a call in [Account.lasting] until end is called. c may be nil.
+func (c *Account) beginLasting() (end func()) {
+	if c == nil {
+		return func() {}
+	}
+	c.lasting.Add(1)
+	return func() { c.lasting.Add(-1) }
+}
 
 // count adds bytes to the memory of the connection until remove is called.
 func (c *Account) count(bytes int64) (remove func()) {

@@ -12,6 +12,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -75,20 +76,65 @@ func TestCallerBelowTheHeaviestIsServedAmongManyLightOnes(t *testing.T) {
 	}
 }
 
+// connectIdle opens n connections whose only call has just ended.
+func connectIdle(l *Limits, n int) (conns []*Account) {
+	for i := range n {
+		c, _ := connect(l, fmt.Sprint("idle", i))
+		c.SetCalls(0)
+		conns = append(conns, c)
+	}
+	return conns
+}
+
 func TestIdleConnectionsAreClosedBeforeARefusal(t *testing.T) {
-	l := newFairLimits()
-	for i := range 1000 {
-		if c, _ := connect(l, fmt.Sprint("idle", i)); c != nil {
-			c.SetCalls(0, false)
+	synctest.Test(t, func(t *testing.T) {
+		l := newFairLimits()
+		connectIdle(l, 1000)
+		time.Sleep(idleTime)
+		c, _ := connect(l, "busy")
+		if !c.fits(fairBudget / 2) {
+			t.Errorf("half of the budget does not fit beside %d idle connections", l.open.idle.Load())
 		}
+		fillShare(c)
+		if idle, want := l.open.idle.Load(), int64(fairBudget/idleShare/connMemory); idle != want || c.aborted.Load() {
+			t.Errorf("%d idle connections remain, want %d; the busy one is closed: %v", idle, want, c.aborted.Load())
+		}
+	})
+}
+
+func TestFastLeakOfConnectionsMakesRoom(t *testing.T) {
+	l := newFairLimits()
+	connectIdle(l, 1100)
+	if c, _ := connect(l, "light"); !c.fits(1 << 20) {
+		t.Errorf("1 MiB does not fit beside %d idle connections", l.open.idle.Load())
 	}
-	c, _ := connect(l, "busy")
-	if !c.fits(fairBudget / 2) {
-		t.Errorf("half of the budget does not fit beside %d idle connections", l.open.idle.Load())
-	}
-	fillShare(c)
-	if idle, want := l.open.idle.Load(), int64(fairBudget/idleShare/connMemory); idle != want || c.aborted.Load() {
-		t.Errorf("%d idle connections remain, want %d; the busy one is closed: %v", idle, want, c.aborted.Load())
+}
+
+func TestClientsBetweenTwoCallsStayConnected(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newFairLimits()
+		pool := connectIdle(l, 200)
+		time.Sleep(time.Minute)
+		for _, c := range pool {
+			c.SetCalls(1)
+			c.SetCalls(0)
+		}
+		time.Sleep(time.Second)
+		heavy, _ := connect(l, "heavy")
+		fillShare(heavy)
+		if closed := len(abortedConns(pool)); closed > 0 {
+			t.Errorf("%d connections were closed", closed)
+		}
+	})
+}
+
+func TestCallThatStartsDuringTheSearchKeepsItsConnection(t *testing.T) {
+	table := newConnTable()
+	conns := newTestConns(t, table, 1, 1)
+	conns[0].pendingWrite.abort = func() { conns[1].SetCalls(1) }
+	table.closeIdle(2*connMemory, 0)
+	if got, want := abortedConns(conns), []int{0}; !slices.Equal(got, want) {
+		t.Errorf("the connections %v were closed, want %v", got, want)
 	}
 }
 
@@ -96,7 +142,7 @@ func TestIdleConnectionsAreClosedBeforeARefusal(t *testing.T) {
 func startCalls(t *testing.T, c *Account, n int, size int64, finish chan struct{}) (running, refused *atomic.Int64) {
 	running, refused = new(atomic.Int64), new(atomic.Int64)
 	for i := range n {
-		c.SetCalls(i+1-int(refused.Load()), true)
+		c.SetCalls(i + 1 - int(refused.Load()))
 		go func() {
 			release, err := c.AdmitCall(t.Context(), KeyCall, size)
 			if isRefusal(err) {
@@ -153,6 +199,94 @@ func TestConnectionThatWatchesFillCanStillCall(t *testing.T) {
 	if _, err := c.AdmitCall(t.Context(), KeyCall, 100_000); !isRefusal(err) {
 		t.Errorf("a medium call: got %v, want a refusal", err)
 	}
+}
+
+func TestFewCallsOfManyConnectionsAreRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, finish := newFairLimits(), make(chan struct{})
+		defer close(finish)
+		var fleet []*Account
+		for range 250 {
+			c, _ := connect(l, "fleet")
+			fleet = append(fleet, c)
+		}
+		for _, c := range fleet {
+			startCalls(t, c, 14, 256, finish)
+		}
+		if used := l.open.used.Load(); used > fairBudget {
+			t.Errorf("the clients use %d MiB of %d", used>>20, fairBudget>>20)
+		}
+		light, _ := connect(l, "fleet")
+		if running, _ := startCalls(t, light, 1, 256, finish); running.Load() != 1 {
+			t.Error("the only call of a connection does not run")
+		}
+	})
+}
+
+func TestArrivalsDoNotCloseConnectionsWithAdmittedCalls(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const arriving = fairBudget / 2
+		l, finish := New(Options{Clients: Config{ArrivingBytes: arriving}}), make(chan struct{})
+		defer close(finish)
+		l.open.limitMemory(fairBudget)
+		c, _ := connect(l, "one")
+		startCalls(t, c, 300, 200_000, finish)
+		c.AddQueued(arriving)
+		if !l.open.makeRoom(nil) || l.open.limitMemory(fairBudget) > 0 || c.aborted.Load() {
+			t.Error("a connection was closed for requests that the server is about to refuse")
+		}
+		c.NewRequest().set(arriving)
+		if closed := l.open.limitMemory(fairBudget); closed != 1 {
+			t.Errorf("%d connections were closed above the sum of both limits, want 1", closed)
+		}
+	})
+}
+
+func TestWaitersLeaveRoomForTheCallsThatEndTheirWait(t *testing.T) {
+	l := newFairLimits()
+	c, _ := connect(l, "locker")
+	lock := KindOf("v3lockpb.Lock", "Lock")
+	for calls := 1; ; calls++ {
+		c.SetCalls(calls)
+		release, err := c.AdmitCall(t.Context(), lock, 20)
+		if isRefusal(err) {
+			break
+		}
+		release()
+		c.beginLasting()
+	}
+	c.AddQueued(1 << 20) // the keys of the waiters reduce the budget
+	if _, err := c.AdmitCall(t.Context(), KindOf("v3lockpb.Lock", "Unlock"), 20); err != nil {
+		t.Errorf("an unlock: %v", err)
+	}
+	if err := c.CheckKeyCall(t.Context()); err != nil {
+		t.Errorf("a delete: %v", err)
+	}
+	overGRPC := l.identify(t.Context(), gate.Client{Origin: gate.Origin{Interface: gate.GRPC}})
+	if err := l.awaitStream(t.Context(), c, overGRPC, false); err != nil {
+		t.Errorf("a renewal: %v", err)
+	}
+	if _, err := c.AdmitCall(t.Context(), lock, 20); !isRefusal(err) {
+		t.Errorf("a further lock: got %v, want a refusal", err)
+	}
+}
+
+func TestWatchWaitsForTheEndOfManyTinyCalls(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, finish := newFairLimits(), make(chan struct{})
+		c, client := connect(l, "one")
+		l.open.working.Add(4) // other connections run calls too
+		startCalls(t, c, 5000, 10, finish)
+		c.AddQueued(1 << 20)
+		time.AfterFunc(time.Second, func() {
+			close(finish)
+			c.SetCalls(1)
+		})
+		if _, err := l.AddWatch(t.Context(), client); err != nil {
+			t.Errorf("got %v, want a watch after the overload", err)
+		}
+		time.Sleep(time.Second)
+	})
 }
 
 func TestWatchWaitsForTheEndOfAnOverload(t *testing.T) {

@@ -18,7 +18,11 @@ import (
 // connTable contains the open client connections. While memory or file descriptors are scarce, it
 // closes idle connections, or connections of the caller that uses the most of these resources.
 type connTable struct {
-	clock atomic.Uint64 // number of connections so far; serves as a coarse clock for connUsage.lastCall
+	// Set before the first connection, then read only.
+	epoch      time.Time
+	incomplete *incompleteLimit // may be nil
+
+	lastID atomic.Uint64
 
 	// closing is the number of connections that were closed because of a limit, but still use
 	// memory.
@@ -64,16 +68,19 @@ const closeBatch = 16
 func newConnTable() *connTable {
 	limit := resources.DescriptorLimit()
 	return &connTable{
-		open: map[uint64]*Account{}, callers: map[uint64]*callerUsage{},
+		epoch: time.Now(), open: map[uint64]*Account{}, callers: map[uint64]*callerUsage{},
 		descriptors: limit - min(reservedDescriptors, limit/4), exceeded: make(chan struct{}, 1),
 	}
 }
 
+// now returns the nanoseconds since the table was created.
+func (t *connTable) now() int64 { return int64(time.Since(t.epoch)) }
+
 // add adds c to the table and assigns its ID.
 func (t *connTable) add(c *Account) {
-	c.table, c.id = t, t.clock.Add(1)
+	c.table, c.id = t, t.lastID.Add(1)
 	c.usage.table = t
-	c.usage.lastCall.Store(c.id)
+	c.usage.idleSince.Store(t.now())
 	c.usage.bytes.Store(connMemory)
 	c.keyCalls = workqueue.NewFront(math.MaxInt64)
 	t.mu.Lock()
@@ -107,21 +114,24 @@ func (t *connTable) needsDescriptor(c Conn) (scarce bool) {
 	return scarce
 }
 
-// closeIdle closes idle connections, which have no calls in progress, until size bytes of memory
-// are free or no idle connection remains. It begins with the client address that has the most idle
+// closeIdle closes connections that have had no call for the time idleFor, until size bytes of
+// memory are free or none remains. It begins with the client address that has the most idle
 // connections. Among the connections of one address, it first closes the one that has been idle for
 // the longest time.
 //
 // A newly opened connection also counts as idle until its first call arrives. closeIdle spares
 // these new connections if they are fewer than the busy connections of the busiest caller; see
 // connTable.busiest.
-func (t *connTable) closeIdle(size int64) (closed int) {
+func (t *connTable) closeIdle(size int64, idleFor time.Duration) (closed int) {
+	isIdle := func(c *Account) bool { return c.usage.isIdleFor(idleFor) }
 	busy := len(t.busiest().conns)
 	t.mu.Lock()
 	var idle []*Account
 	perAddress := map[uint64]int{}
+	since := map[*Account]int64{} // the order must not change during the sort
 	for _, c := range t.open {
-		if c.usage.calls.Load() == 0 && !c.aborted.Load() {
+		if isIdle(c) && !c.aborted.Load() {
+			since[c] = c.usage.idleSince.Load()
 			idle = append(idle, c)
 			perAddress[c.address]++
 		}
@@ -132,16 +142,15 @@ func (t *connTable) closeIdle(size int64) (closed int) {
 	}
 	slices.SortFunc(idle, func(a, b *Account) int {
 		return cmp.Or(cmp.Compare(perAddress[b.address], perAddress[a.address]),
-			cmp.Compare(a.usage.lastCall.Load(), b.usage.lastCall.Load()))
+			cmp.Compare(since[a], since[b]), cmp.Compare(a.id, b.id))
 	})
-	return t.closeFirst(idle, size)
+	return t.closeFirst(idle, size, isIdle)
 }
 
-// reclaimIdle closes some idle connections if they use more than their part of the budget. It
-// returns their number.
+// reclaimIdle closes some connections that have been idle for idleTime, if the connections without
+// a call use more than their part of the budget. It returns their number.
 func (t *connTable) reclaimIdle() (closed int) {
-	excess := func() int64 { return t.idle.Load()*connMemory - t.budget.Load()/idleShare }
-	if excess() <= 0 {
+	if t.idle.Load()*connMemory <= t.budget.Load()/idleShare {
 		return 0
 	}
 	t.reclaiming.Lock()
@@ -149,16 +158,27 @@ func (t *connTable) reclaimIdle() (closed int) {
 	if time.Since(t.lastReclaim) < searchPause {
 		return 0
 	}
-	batch := max(closeBatch*connMemory, t.idle.Load()*connMemory/closeBatch) // each search is costly
-	size := min(excess(), batch)
-	if size <= 0 {
-		return 0
+	budget := t.budget.Load()
+	closed = t.closeIdleAbove(budget/idleShare, idleTime)
+	if closed == 0 {
+		// Connections that fill the budget by themselves are the load, however briefly they are idle.
+		closed = t.closeIdleAbove(budget-2*budget/spareShare, 0)
 	}
-	closed = t.closeIdle(size)
 	if closed == 0 {
 		t.lastReclaim = time.Now()
 	}
 	return closed
+}
+
+// closeIdleAbove is like closeIdle for one batch. It leaves the given bytes to the connections
+// without a call.
+func (t *connTable) closeIdleAbove(kept int64, idleFor time.Duration) (closed int) {
+	idle := t.idle.Load() * connMemory
+	if idle <= kept {
+		return 0
+	}
+	batch := max(closeBatch*connMemory, idle/closeBatch) // each search is costly
+	return t.closeIdle(min(idle-kept, batch), idleFor)
 }
 
 // newConnTime is how long a new connection is safe from being closed by closeBusy. This gives a
@@ -173,15 +193,18 @@ func (t *connTable) closeBusy(conns []*Account, size int64) (closed int) {
 	conns = slices.DeleteFunc(slices.Clone(conns), (*Account).isNew)
 	// Close the newest connections first, so that long-running clients stay connected.
 	slices.SortFunc(conns, func(a, b *Account) int { return cmp.Compare(b.id, a.id) })
-	return t.closeFirst(conns, size)
+	return t.closeFirst(conns, size, anyConn)
 }
 
-func (t *connTable) closeFirst(conns []*Account, size int64) (closed int) {
+func anyConn(*Account) bool { return true }
+
+// closeFirst closes the first of conns that still satisfy mayClose, until size bytes are free.
+func (t *connTable) closeFirst(conns []*Account, size int64, mayClose func(*Account) bool) (closed int) {
 	for _, c := range conns {
 		if size <= 0 {
 			break
 		}
-		if t.abort(c) {
+		if t.abortIf(c, mayClose) {
 			size -= c.usage.bytes.Load()
 			closed++
 		}
@@ -190,32 +213,37 @@ func (t *connTable) closeFirst(conns []*Account, size int64) (closed int) {
 }
 
 // limitMemory sets the total memory budget of all clients, in bytes. If the clients exceed the
-// budget, it closes connections. It returns the number of closed connections.
+// closing level, it closes connections. It returns the number of closed connections.
 func (t *connTable) limitMemory(budget int64) (closed int) {
 	t.budget.Store(budget)
-	if !t.isAboveBudget(0) {
+	if !t.mustClose(0) {
 		return 0
 	}
 	shares, total, idle := t.sum()
-	if total <= budget {
+	excess := total - t.closingLevel()
+	if excess <= 0 {
 		return 0
 	}
 	heaviest := shares.heaviest()
 	if size := heaviest.largestBytes; idle >= size {
-		closed = t.closeIdle(min(total-budget, idle-size+1))
+		closed = t.closeIdle(min(excess, idle-size+1), 0)
 		if closed > 0 || heaviest.largest == nil {
 			return closed
 		}
 	}
-	return t.shed(heaviest, total-budget)
+	return t.shed(heaviest, excess)
 }
 
 // abort closes c because of a limit, and returns false if c was already closed. The memory of c is
 // released later, when the gRPC or HTTP server notices that the connection is closed.
-func (t *connTable) abort(c *Account) bool {
+func (t *connTable) abort(c *Account) bool { return t.abortIf(c, anyConn) }
+
+// abortIf is like abort, but checks mayClose last, because a call can start during a search.
+func (t *connTable) abortIf(c *Account, mayClose func(*Account) bool) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if c.aborted.Load() || t.open[c.id] != c {
+	isClosed := c.aborted.Load() || t.open[c.id] != c
+	if isClosed || !mayClose(c) {
 		return false
 	}
 	c.aborted.Store(true)
@@ -236,10 +264,10 @@ func (t *connTable) waitForClosing(ctx context.Context) {
 // client that uses the most of the scarce resource.
 func (t *connTable) makeRoom(c Conn) bool {
 	lacksDescriptor := t.needsDescriptor(c)
-	if !lacksDescriptor && !t.isAboveBudget(connMemory) {
+	if !lacksDescriptor && !t.mustClose(connMemory) {
 		return true
 	}
-	if t.closeIdle(closeBatch*connMemory) > 0 {
+	if t.closeIdle(closeBatch*connMemory, 0) > 0 {
 		return true
 	}
 	if lacksDescriptor {

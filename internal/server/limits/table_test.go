@@ -39,14 +39,14 @@ func abortedConns(conns []*Account) (aborted []int) {
 func TestCloseIdle(t *testing.T) {
 	table := newConnTable()
 	conns := newTestConns(t, table, 1, 2, 2, 2, 1, 2)
-	conns[1].SetCalls(1, false)
-	conns[2].usage.lastCall.Store(100)
+	conns[1].SetCalls(1)
+	conns[2].usage.idleSince.Store(table.now())
 	for i, want := range [][]int{{3}, {0, 3}, {0, 2, 3, 4, 5}} {
 		size := int64(1)
 		if i == 2 {
 			size = 100 * connMemory
 		}
-		table.closeIdle(size)
+		table.closeIdle(size, 0)
 		if got := abortedConns(conns); !slices.Equal(got, want) {
 			t.Errorf("after call %d, the connections %v are closed, want %v", i+1, got, want)
 		}
@@ -68,7 +68,7 @@ func TestClientMemory(t *testing.T) {
 	table := newConnTable()
 	conns := newTestConns(t, table, 1, 2, 3)
 	for _, c := range conns {
-		c.SetCalls(1, false)
+		c.SetCalls(1)
 	}
 	conns[1].AddQueued(10_000 * watchMemory)
 	_, total, _ := table.sum()
@@ -91,7 +91,7 @@ func TestManyWatchesBetweenMemoryChecks(t *testing.T) {
 	l := New(Options{})
 	conns := newTestConns(t, l.open, 1, 2)
 	addWatch := func(c *Account) (remove func(), err error) {
-		c.SetCalls(1, false)
+		c.SetCalls(1)
 		return l.AddWatch(t.Context(), gate.Client{Origin: gate.Origin{Addr: gate.TextAddr(fmt.Sprint(c.id)), Conn: c.ID()}})
 	}
 	const budget = 10_000 * watchMemory
@@ -153,12 +153,12 @@ func TestBusyAddress(t *testing.T) {
 	table := newConnTable()
 	conns := newTestConns(t, table, append(slices.Repeat([]uint64{1}, 2*closeBatch), 2, 1, 3)...)
 	for _, c := range conns {
-		c.SetCalls(1, false)
+		c.SetCalls(1)
 	}
 	other, newBusy, newIdle := conns[len(conns)-3], conns[len(conns)-2], conns[len(conns)-1]
-	other.SetCalls(10, false) // the largest connection
+	other.SetCalls(10) // the largest connection
 	newBusy.opened, newIdle.opened = time.Now().Add(time.Hour), time.Now().Add(time.Hour)
-	newIdle.SetCalls(0, false)
+	newIdle.SetCalls(0)
 	_, total, _ := table.sum()
 	table.limitMemory(total - 1)
 	if got, want := abortedConns(conns), []int{2*closeBatch - 1}; !slices.Equal(got, want) {

@@ -22,6 +22,8 @@ const (
 	KeyCall
 	// LoginCall waits like a stream, because etcd's clients log in before each stream.
 	LoginCall
+	// WaitingCall waits for another client; see [WaitsForOthers].
+	WaitingCall
 )
 
 // KindOf returns the kind of a gRPC method.
@@ -31,6 +33,8 @@ func KindOf(service, method string) CallKind {
 		return KeyCall
 	case "/"+service+"/"+method == pb.Auth_Authenticate_FullMethodName:
 		return LoginCall
+	case WaitsForOthers(service, method):
+		return WaitingCall
 	}
 	return OtherCall
 }
@@ -39,7 +43,7 @@ func KindOf(service, method string) CallKind {
 // size, or nil. It counts nothing. This refusal is much cheaper, which leaves the CPU to the
 // admitted calls if a client repeats its calls without a pause.
 func (c *Account) CheckKeyCall(ctx context.Context) error {
-	mayBeAdmitted := c.hasFewCalls() || c.fits(CallMemory) && !c.keyCalls.IsFullFor(ctx)
+	mayBeAdmitted := c.mayExceedShare(false) || c.fits(CallMemory) && !c.keyCalls.IsFullFor(ctx)
 	if mayBeAdmitted {
 		return nil
 	}
@@ -55,24 +59,29 @@ func (c *Account) CheckKeyCall(ctx context.Context) error {
 func (c *Account) AdmitCall(ctx context.Context, kind CallKind, size int64) (release func(), err error) {
 	// A running call also needs the decoded request, and a stack that reaches into the member.
 	running := size + CallMemory
-	isSmall := size <= smallRequest && c.hasFewCalls()
+	isSmall := size <= smallRequest && c.mayExceedShare(kind == WaitingCall)
 	if !isSmall && kind != LoginCall && !c.fits(size+running) {
 		c.limits.limitReached("waiting", c.table.budget.Load())
 		return nil, etcdapi.StatusOf(kv.ErrOverloaded)
 	}
 	c.addTransient(size)
-	switch {
-	case kind == KeyCall:
-		err = c.awaitTurn(ctx, running)
-	case kind == LoginCall && !isSmall:
+	if kind == LoginCall && !isSmall {
 		err = c.limits.awaitShare(ctx, c, running, kv.ErrOverloaded)
 	}
+	// The connection has counted this memory since the headers. It becomes transient only here, or
+	// delayed logins would prolong the overload whose end they wait for.
+	c.table.transient.Add(CallMemory)
+	if kind == KeyCall {
+		err = c.awaitTurn(ctx, running)
+	}
 	if err != nil {
+		c.table.transient.Add(-CallMemory)
 		c.addTransient(-size)
 		return nil, etcdapi.StatusOf(err)
 	}
 	c.addTransient(running)
 	return func() {
+		c.table.transient.Add(-CallMemory)
 		c.addTransient(-size - running)
 		if kind == KeyCall {
 			c.keyCalls.Leave(running)

@@ -3,6 +3,7 @@ package limits
 import (
 	"sync"
 	"sync/atomic"
+	"time"
 )
 
 // Estimated memory in bytes of each connection, of each call in progress, and of each watch.
@@ -25,10 +26,11 @@ type connUsage struct {
 
 	mu sync.Mutex // guards changes of the next fields; a reader needs no lock
 	// caller is nil after the connection was closed. It then no longer counts in any sum.
-	caller   atomic.Pointer[callerUsage]
-	bytes    atomic.Int64
-	calls    atomic.Int64  // calls and streams in progress
-	lastCall atomic.Uint64 // value of connTable.clock at the start of the last call
+	caller atomic.Pointer[callerUsage]
+	bytes  atomic.Int64
+	calls  atomic.Int64 // calls and streams in progress
+	// idleSince is the value of [connTable.now] at the end of the last call, or at the opening.
+	idleSince atomic.Int64
 }
 
 // add counts bytes, which can be negative. If the clients exceed their budget, it wakes
@@ -53,16 +55,16 @@ func (u *connUsage) addLocked(bytes int64) {
 	}
 }
 
-// setCalls sets the number of calls in progress. started is true if a call has just started. It
-// does not wake [Limits.watchMemory], because the server soon refuses the calls that do not fit.
-func (u *connUsage) setCalls(n int, started bool) {
+// setCalls sets the number of calls in progress. It does not wake [Limits.watchMemory], because the
+// server soon refuses the calls that do not fit.
+func (u *connUsage) setCalls(n int) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
+	if n == 0 {
+		u.idleSince.Store(u.table.now())
+	}
 	before := u.calls.Swap(int64(n))
 	u.addLocked((int64(n) - before) * CallMemory)
-	if started {
-		u.lastCall.Store(u.table.clock.Load())
-	}
 	switch {
 	case u.caller.Load() == nil:
 	case before == 0 && n > 0:
@@ -70,6 +72,11 @@ func (u *connUsage) setCalls(n int, started bool) {
 	case before > 0 && n == 0:
 		u.table.idle.Add(1)
 	}
+}
+
+// isIdleFor reports whether the connection has had no call or stream for the given time.
+func (u *connUsage) isIdleFor(d time.Duration) bool {
+	return u.calls.Load() == 0 && u.table.now()-u.idleSince.Load() >= int64(d)
 }
 
 // variableBytes returns the memory without the estimates for the connection and its calls.
@@ -133,6 +140,18 @@ func (t *connTable) assign(c *Account, owner *caller) {
 func (t *connTable) isAboveBudget(more int64) bool {
 	budget := t.budget.Load()
 	return budget > 0 && t.used.Load()+more > budget
+}
+
+// closingLevel returns the memory of clients above which the server closes connections. Requests
+// arrive before the server can refuse them, and must not cost admitted calls their connection. So
+// calls that end by themselves may borrow what the limit for incomplete messages has free.
+func (t *connTable) closingLevel() int64 {
+	return t.budget.Load() + min(t.transient.Load(), t.incomplete.free())
+}
+
+// mustClose reports whether the server has to close connections if clients use more bytes.
+func (t *connTable) mustClose(more int64) bool {
+	return t.isAboveBudget(more) && t.used.Load()+more > t.closingLevel()
 }
 
 // reportedBytes returns [Usage.ConnectionBytes].

@@ -65,8 +65,8 @@ func (b Budget) MinHeap() int64 { return b.part(8) }
 func (b Budget) Garbage() int64 { return b.part(16) }
 
 // Process is what the program needs without data and clients. An idle one needs 20 MiB, and
-// the rest is for caches and buffers, of which a member below 128 MiB keeps fewer.
-func (b Budget) Process() int64 { return min(48<<20, 3*b.part(8)) }
+// the rest is for caches and buffers.
+func (b Budget) Process() int64 { return 48 << 20 }
 
 // MinClients is the memory that clients may always use. The member keeps it free.
 func (b Budget) MinClients() int64 { return b.part(8) }
