@@ -60,7 +60,7 @@ func (s *server) checkMemoryWithoutProgram() int64 {
 	program, err := s.Members[0].Memory("RssFile")
 	s.must(err)
 	used := peak - program
-	if most := s.memory * 3 / 4; used > most {
+	if most := s.memory * 7 / 8; used > most { // at which a member is full
 		s.t.Errorf("the member has used %d MiB without its program file, want at most %d MiB", used>>20, most>>20)
 	}
 	return used >> 20
@@ -80,7 +80,7 @@ func TestBurstThatDoesNotFit(t *testing.T) {
 		for range callersPerConn {
 			running.Go(func() {
 				for range rounds {
-					// The old values can also fill the member, which is a refusal with the same code.
+					// Old values can also fill the member, which has the same code.
 					if err := put.send(t.Context(), c); status.Code(err) != codes.ResourceExhausted {
 						failed.add(put.name, err)
 					}

@@ -20,7 +20,7 @@ const (
 	freeFactor = 31
 	// Idle connections may keep 1/idleShare of the budget, because closing them would gain little.
 	idleShare = 16
-	// idleTime is how long a connection must have had no call before another one's request may close
+	// idleTime is how long a connection must have had no call before another request may close
 	// it. Otherwise each overload would disconnect the clients that are between two calls.
 	idleTime = 3 * time.Second
 	// fewCalls is how many calls and streams an ordinary program has on its connection.
@@ -70,7 +70,7 @@ func (c *Account) fits(more int64) bool {
 
 // mayExceedShare reports whether a gRPC connection may start a small call or a stream even above
 // its share, because it has few calls. isLasting is true for one that [Account.lasting] counts.
-// In an overload, the few calls of many connections could exceed the budget, so each then keeps one.
+// In an overload, the few calls of many connections could exceed the budget, so each keeps one.
 //
 // The others do not count the lasting ones. So a program whose watches or waiting locks fill its
 // share can still read, write, unlock and renew its leases.

@@ -161,7 +161,7 @@ func (t *connTable) reclaimIdle() (closed int) {
 	budget := t.budget.Load()
 	closed = t.closeIdleAbove(budget/idleShare, idleTime)
 	if closed == 0 {
-		// Connections that fill the budget by themselves are the load, however briefly they are idle.
+		// Connections that fill the budget by themselves are the load, even if just used.
 		closed = t.closeIdleAbove(budget-2*budget/spareShare, 0)
 	}
 	if closed == 0 {
