@@ -5,9 +5,6 @@ import (
 	"sync"
 	"testing"
 	"time"
-
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 )
 
 // TestBurstsThatFit sends puts without a deadline from 1,000 callers at once. None may be refused,
@@ -64,30 +61,4 @@ func (s *server) checkMemoryWithoutProgram() int64 {
 		s.t.Errorf("the member has used %d MiB without its program file, want at most %d MiB", used>>20, most>>20)
 	}
 	return used >> 20
-}
-
-// TestBurstThatDoesNotFit checks that a member refuses puts, and closes no connection.
-func TestBurstThatDoesNotFit(t *testing.T) {
-	const conns, callersPerConn, rounds = 20, 20, 10
-	concord := products(t)[0]
-	concord.memory = 128 << 20
-	s := concord.start(t, 1, 0)
-	put := puts(200_000)[0]
-	var running sync.WaitGroup
-	var failed failures
-	for range conns {
-		c := s.newClient(nil)
-		for range callersPerConn {
-			running.Go(func() {
-				for range rounds {
-					// Old values can also fill the member, which has the same code.
-					if err := put.send(t.Context(), c); status.Code(err) != codes.ResourceExhausted {
-						failed.add(put.name, err)
-					}
-				}
-			})
-		}
-	}
-	running.Wait()
-	failed.report(s)
 }

@@ -2,6 +2,7 @@ package grpcwire
 
 import (
 	"bytes"
+	"net"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -9,6 +10,8 @@ import (
 	"golang.org/x/net/http2"
 
 	"github.com/concord-kv/concord/internal/server/grpcwire/http2test"
+	"github.com/concord-kv/concord/internal/server/limits"
+	"github.com/concord-kv/concord/kv"
 )
 
 func TestBacklogPausesTheReader(t *testing.T) {
@@ -43,6 +46,38 @@ func TestBacklogPausesTheReader(t *testing.T) {
 			p.BeforeRead()
 			if paused := time.Since(began); paused != c.want {
 				t.Errorf("%s: the reader has paused for %v, want %v", name, paused, c.want)
+			}
+		})
+	}
+}
+
+// fullMember has a limit of 64 MiB, and gives its clients 8 MiB.
+type fullMember struct{ kv.StatsReporter }
+
+func (fullMember) Figures() kv.Stats {
+	return kv.Stats{Memory: kv.MemoryStats{Limit: 64 << 20, Full: true}}
+}
+
+func TestRefusedRequestPausesTheReaderWhileMemoryIsScarce(t *testing.T) {
+	const delay = 5 * scarceInterval
+	for used, isScarce := range map[int64]bool{1 << 20: false, 7600 << 10: true} {
+		synctest.Test(t, func(t *testing.T) {
+			l := limits.New(limits.Options{Stats: fullMember{}, Clients: limits.Config{ArrivingBytes: 100_000}})
+			go l.Run(t.Context())
+			synctest.Wait()
+			conn, _ := net.Pipe()
+			p := newTestParser(t)
+			p.account = l.Admit(conn)
+			p.account.AddQueued(used)
+			request := p.account.NewRequest()
+			request.Count(200_000)
+			request.Enforce()
+			defer time.AfterFunc(delay, request.Release).Stop()
+			began := time.Now()
+			p.BeforeRead()
+			paused := time.Since(began)
+			if hasWaited := paused >= delay; hasWaited != isScarce || paused > delay+scarceInterval {
+				t.Errorf("with %d KiB in use, the reader has paused for %v", used>>10, paused)
 			}
 		})
 	}
