@@ -206,7 +206,7 @@ export class Call<T> {
     return this.#start(copy);
   }
 
-  /** Whether a renewal has one endpoint left, so that only another connection can reach another member. */
+  /** Whether a renewal has one endpoint left, where only a new connection can help. */
   #isUrgent(endpoints: Endpoint[]): boolean {
     const reachable = endpoints.filter((endpoint) => !this.#down.has(endpoint));
     return this.#plan.kind === 'renewal' && reachable.length === 1;
