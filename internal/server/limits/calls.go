@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/concord-kv/concord/internal/api/etcdapi"
+	"github.com/concord-kv/concord/internal/api/extension"
 	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/internal/api/grpcwrap"
 	"github.com/concord-kv/concord/kv"
@@ -140,7 +141,10 @@ func (l *Limits) openStream(name string, serve func(grpc.ServerStream) error, st
 // awaitStream applies the rule for the memory of clients to a new stream, which is already counted.
 func (l *Limits) awaitStream(ctx context.Context, c *Account, s sender, isLasting bool) error {
 	isGRPC := c != nil && s.from.Interface == gate.GRPC
-	if isGRPC && c.mayExceedShare(isLasting) {
+	switch {
+	case isGRPC && isLasting && c.mayExceedShare(true):
+		return nil
+	case isGRPC && !isLasting && c.mayRenew():
 		return nil
 	}
 	return l.awaitShare(ctx, c, 0, kv.ErrTooManyStreams)
@@ -154,9 +158,13 @@ func (l *Limits) ServeCalls(name string, stream grpc.ServerStream, serve func(re
 	client := etcdapi.ClientOf(stream.Context())
 	s := l.identify(stream.Context(), client)
 	// The stream does not wait, because its client can send the calls separately.
-	if c := l.assign(s); c != nil && !c.mayExceedShare(false) && !c.fits(0) {
+	c := l.assign(s)
+	if c != nil && !c.mayExceedShare(false) && !c.fits(0) {
 		l.limitReached("memory", l.open.budget.Load())
 		return etcdapi.StatusOf(l.reject(s, kv.ErrOverloaded))
+	}
+	if name == extension.CombinedMethod { // the other streams carry one call
+		defer c.beginLasting()()
 	}
 	if err := stream.SendHeader(nil); err != nil {
 		return err

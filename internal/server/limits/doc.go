@@ -10,9 +10,10 @@
 // a stream, and a watch:
 //
 //  1. It fits if its caller is within its fair share. Above it, it still fits if its connection is
-//     within an equal part of that share. A connection with few calls can start a small one; once an
-//     overload has taken half of the spare memory, only one at a time. Streams and calls that wait
-//     for others do not count against a renewal or a call that ends by itself, which can end a wait.
+//     within an equal part of that share. A connection with few calls can start a small one; once
+//     an overload has taken half of the spare memory, only two at a time, but always renewals.
+//     Streams and calls that wait for others do not count against a renewal or a call that ends
+//     by itself, which can end a wait.
 //  2. If it does not fit, the server closes connections that have been idle for some seconds.
 //     It closes more recent ones only while those without a call use three quarters of the budget.
 //  3. If it still does not fit, it is refused before it has done anything. A stream, a watch or a

@@ -70,7 +70,8 @@ func (c *Account) fits(more int64) bool {
 
 // mayExceedShare reports whether a gRPC connection may start a small call or a stream even above
 // its share, because it has few calls. isLasting is true for one that [Account.lasting] counts.
-// In an overload, the few calls of many connections could exceed the budget, so each keeps one.
+// In an overload, the few calls of many connections could exceed the budget, so each keeps two:
+// an etcd client needs one for its stream of renewals.
 //
 // The others do not count the lasting ones. So a program whose watches or waiting locks fill its
 // share can still read, write, unlock and renew its leases.
@@ -79,12 +80,16 @@ func (c *Account) mayExceedShare(isLasting bool) bool {
 	if !isLasting {
 		calls -= c.lasting.Load()
 	}
-	if calls <= 1 {
+	if calls <= 2 {
 		return true
 	}
 	isCrowdedOut := c.table.isOverloaded() && c.IsMemoryScarce()
 	return calls <= fewCalls && !isCrowdedOut
 }
+
+// mayRenew is like mayExceedShare for a stream of renewals, but no overload lowers its number. A
+// delay would cost leases, and their replacement is more work.
+func (c *Account) mayRenew() bool { return c.usage.calls.Load()-c.lasting.Load() <= fewCalls }
 
 // IsMemoryScarce reports whether the clients have taken half of the spare memory.
 func (c *Account) IsMemoryScarce() bool {

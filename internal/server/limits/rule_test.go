@@ -223,6 +223,33 @@ func TestFewCallsOfManyConnectionsAreRefused(t *testing.T) {
 	})
 }
 
+func TestLightMemberOfBusyFleetRenewsAndUnlocks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, finish := newFairLimits(), make(chan struct{})
+		defer close(finish)
+		var fleet []*Account
+		for range 250 {
+			c, _ := connect(l, "fleet")
+			fleet = append(fleet, c)
+		}
+		light, _ := connect(l, "fleet")
+		for _, c := range fleet {
+			startCalls(t, c, 14, 256, finish)
+		}
+		light.SetCalls(2) // a stream of renewals, and the new call
+		if _, err := light.AdmitCall(t.Context(), KindOf("v3lockpb.Lock", "Unlock"), 20); err != nil {
+			t.Errorf("unlock: %v", err)
+		}
+		light.SetCalls(5)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		from := l.identify(ctx, gate.Client{Origin: gate.Origin{Interface: gate.GRPC}})
+		if err := l.awaitStream(ctx, light, from, false); err != nil {
+			t.Errorf("renewal: %v", err)
+		}
+	})
+}
+
 func TestArrivalsDoNotCloseConnectionsWithAdmittedCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const arriving = fairBudget / 2
