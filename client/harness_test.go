@@ -3,6 +3,7 @@ package client_test
 import (
 	"cmp"
 	"context"
+	"errors"
 	"net"
 	"testing"
 	"time"
@@ -31,7 +32,7 @@ type singleMember struct {
 
 func (l singleMember) Status() kv.Status {
 	res, err := l.store.Range(context.Background(), kv.Range{Key: []byte("a"), Level: kv.Eventual})
-	if err != nil {
+	if err != nil && !errors.Is(err, kv.ErrClosed) { // a health check can outlive its test
 		panic(err)
 	}
 	return kv.Status{
