@@ -56,7 +56,9 @@ func (s *server) checkMemoryWithoutProgram() int64 {
 	s.must(err)
 	program, err := s.Members[0].Memory("RssFile")
 	s.must(err)
-	used := peak - program
+	inMemoryFS, err := s.Members[0].Memory("RssShmem") // the program, if it is in a tmpfs
+	s.must(err)
+	used := peak - program - inMemoryFS
 	if most := s.memory * 7 / 8; used > most { // at which a member is full
 		s.t.Errorf("the member has used %d MiB without its program file, want at most %d MiB", used>>20, most>>20)
 	}

@@ -26,7 +26,7 @@ var injectedBugs = []struct {
 }{
 	{Bug{Name: "log write acknowledged before fsync", replica: replicaBug{ackBeforeWrite: true}}, 1, 6 * time.Minute, nil},
 	{Bug{Name: "vote not persisted", Output: forgetVote}, 5, 30 * time.Minute, crashes},
-	{Bug{Name: "hard state not persisted", Output: forgetState}, 78, 30 * time.Minute, crashes},
+	{Bug{Name: "hard state not persisted", Output: forgetState}, 12, 30 * time.Minute, crashes},
 	{Bug{Name: "read without read index", replica: replicaBug{skipReadIndex: true}}, 1, 6 * time.Minute, nil},
 	{Bug{Name: "read before apply", replica: replicaBug{readBeforeApply: true}}, 2, 6 * time.Minute, nil},
 	{Bug{Name: "leader read after the end of the read lease", Settings: leaderReads, replica: replicaBug{ignoreLeaseTime: true}}, 3, 30 * time.Minute, nil},
