@@ -8,6 +8,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/concord-kv/concord/internal/api/etcdapi"
 	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/kv"
@@ -86,7 +90,7 @@ func (l *Limits) admitRequest(ctx context.Context, s sender) (wait time.Duration
 		return 0, nil
 	}
 	l.limitReached("rate", cmp.Or(own.Rate, int64(l.cfg.Burst)))
-	if s.resumes && !ok {
+	if s.resumes && !ok && wait <= maxResumptionWait {
 		return 0, l.delayResumption(ctx, s)
 	}
 	if ok && own.Rate == 0 {
@@ -105,7 +109,23 @@ func (l *Limits) admitRequest(ctx context.Context, s sender) (wait time.Duration
 	if own.Rate > 0 {
 		err, setting = fmt.Errorf("the limit of %s is %d per second: %w", s.name, s.class.rate(own.Rate), err), "the limit of the token"
 	}
-	return wait, l.reject(s, kv.WithNextStep(err, fmt.Sprintf("wait %v, or raise %s", wait.Round(time.Millisecond), setting)))
+	err = l.reject(s, kv.WithNextStep(err, fmt.Sprintf("wait %v, or raise %s", wait.Round(time.Millisecond), setting)))
+	if s.resumes {
+		err = withCodeUnavailable(err)
+	}
+	return wait, err
+}
+
+// maxResumptionWait is the longest wait for a rate for which a call that resumes watches and leases
+// is delayed. A longer one would look like a member that hangs.
+const maxResumptionWait = 10 * time.Second
+
+// withCodeUnavailable returns the status of err with a code after which etcd's clients open their
+// streams again. Concord's clients still recognize err by its reason.
+func withCodeUnavailable(err error) error {
+	refusal := status.Convert(etcdapi.StatusOf(err)).Proto()
+	refusal.Code = int32(codes.Unavailable)
+	return status.ErrorProto(refusal)
 }
 
 // delayResumption waits for the rate limit of s without a limit on the time. It returns errBusy if

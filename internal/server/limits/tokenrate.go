@@ -110,7 +110,7 @@ func (c class) rate(token int64) int64 {
 func (l *Limits) reserveRate(ctx context.Context, s sender, rate int64) (wait time.Duration, ok bool) {
 	if r := l.requestRate; rate == 0 && s.resumes && r.interval > 0 {
 		// Without a reservation, the caller's other requests could take each free place first.
-		return r.reserve(s.key, r.interval, r.burst, max(maxRateDelay, r.interval))
+		return r.reserve(s.key, r.interval, r.burst, min(max(maxRateDelay, r.interval), maxResumptionWait))
 	}
 	if rate == 0 {
 		wait = l.requestRate.take(s.key)
