@@ -1,6 +1,7 @@
 package journal
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"maps"
@@ -46,6 +47,39 @@ func TestPowerFailureLeavesNoGap(t *testing.T) {
 		}
 		wantEqual(t, "gaps", c.check(m, r), nil)
 	})
+}
+
+// A power failure can lose a block in the middle of the newest file, and a full disk can prevent
+// its repair at the start.
+func TestUnrepairedHoleIsReportedAsGap(t *testing.T) {
+	r := rand.New(rand.NewPCG(1, 1))
+	c, isFull := newCluster(t, 1), false
+	mem := &vfs.Mem{Hook: func(op vfs.Op) error {
+		if isFull && op.Kind == vfs.OpWrite {
+			return syscall.ENOSPC
+		}
+		return nil
+	}}
+	m := c.add(mem, nil)
+	for i := range 5 {
+		c.txn(put("a/1", fmt.Sprint(i)))
+		m.Sync() // ends the block
+	}
+	c.takeSnapshot(m)
+	for name, data := range m.files(t) {
+		second := bytes.Index(data[min(1, len(data)):], []byte(blockMagic)) + 1
+		if strings.Contains(name, "main") && second > 0 {
+			_ = mem.Flip(name, int64(second), 1)
+		}
+	}
+	mem.Kill()
+	isFull = true
+	c.start(m)
+	m.Drain()
+	isFull = false
+	if gaps := c.check(m, r); len(gaps) != 1 {
+		t.Errorf("got the gaps %v, want one", gaps)
+	}
 }
 
 func TestDamageIsReportedAndFilled(t *testing.T) {

@@ -109,6 +109,7 @@ func (j *Journal) adopt(series machine.Series, list []*segment) {
 		parts, err := j.rewrite(seg, 0, math.MaxUint64, nil)
 		if err != nil {
 			j.report(logged.JournalUnrepaired, err)
+			seg.hasHoles = hasHoles(seg.headers)
 			parts = []*segment{seg}
 		} else {
 			j.remove(seg.name)
@@ -214,6 +215,15 @@ func fitsNeighbours(headers []header, i int) bool {
 		return h.before == 0
 	}
 	return h.follows(&headers[i-1])
+}
+
+func hasHoles(headers []header) bool {
+	for i := range headers {
+		if !fitsNeighbours(headers, i) {
+			return true
+		}
+	}
+	return false
 }
 
 // resume verifies a segment that has no footer, and returns a builder that appends further records

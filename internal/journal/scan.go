@@ -107,6 +107,9 @@ func (s *scanner) nextSegment() (err error) {
 	if !s.filter.overlaps(&seg.extent) {
 		return nil
 	}
+	if seg.hasHoles {
+		return &damageError{name: seg.name, cause: errChecksum}
+	}
 	s.reader, err = s.j.openReader(seg)
 	if err != nil {
 		return err

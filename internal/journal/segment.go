@@ -43,7 +43,10 @@ type segment struct {
 
 	// The block headers and the optional index stay in memory until the file's footer is written.
 	headers []header
-	index   *index
+	// hasHoles is true if blocks are missing, and the repair at the start has failed. A scan must
+	// repair the file first, or it would skip the missing records without reporting a gap.
+	hasHoles bool
+	index    *index
 	// tail holds the records and values of a block that is not written yet, or is nil.
 	tail *[2][]byte
 }
