@@ -72,7 +72,8 @@ func AdjustHeapLimit(ctx context.Context, limit int64, stateBytes func() int64, 
 			debug.SetMemoryLimit(heap)
 			last = heap
 		}
-		pause(ctx, nextHeapLimit(limit+limit/4-state-runtimeBytes()))
+		used, _ := resources.RuntimeMemory()
+		pause(ctx, nextHeapLimit(limit+limit/4-state-used))
 	}
 }
 
@@ -93,14 +94,6 @@ func limitHeapForStart(ctx context.Context, limit int64) (end func()) {
 // margin, the number of bytes by which the process can grow before it is 25% over its memory limit.
 func nextHeapLimit(margin int64) time.Duration {
 	return max(time.Duration(min(max(margin, 0), maxStateGrowth))*heapLimitInterval/maxStateGrowth, minHeapLimitInterval)
-}
-
-// runtimeBytes returns the number of bytes that the Go runtime counts towards its soft memory
-// limit.
-func runtimeBytes() int64 {
-	samples := []metrics.Sample{{Name: "/memory/classes/total:bytes"}, {Name: "/memory/classes/heap/released:bytes"}}
-	metrics.Read(samples)
-	return int64(samples[0].Value.Uint64() - samples[1].Value.Uint64())
 }
 
 // minGarbage is the number of bytes that can be allocated between two garbage collections. More
