@@ -52,7 +52,32 @@ func TestPowerFailureLeavesNoGap(t *testing.T) {
 // A power failure can lose a block in the middle of the newest file, and a full disk can prevent
 // its repair at the start.
 func TestUnrepairedHoleIsReportedAsGap(t *testing.T) {
-	r := rand.New(rand.NewPCG(1, 1))
+	t.Run("query of all keys", func(t *testing.T) {
+		c, m := startWithHole(t)
+		if gaps := c.check(m, rand.New(rand.NewPCG(1, 1))); len(gaps) != 1 {
+			t.Errorf("got the gaps %v, want one", gaps)
+		}
+	})
+	t.Run("query of the lost key", func(t *testing.T) {
+		_, m := startWithHole(t)
+		if _, gaps := m.records(t, kv.HistoryQuery{Key: []byte("z/1")}); len(gaps) != 1 {
+			t.Errorf("got the gaps %v, want one", gaps)
+		}
+	})
+	t.Run("verification", func(t *testing.T) {
+		_, m := startWithHole(t)
+		for range m.files(t) {
+			m.Verify()
+		}
+		if missing, err := m.Missing(m.progress.ID); err != nil || len(missing) != 1 {
+			t.Errorf("got the missing ranges %v and the error %v, want one range", missing, err)
+		}
+	})
+}
+
+// startWithHole returns a member that has lost the only record of z/1, and has not repaired its
+// file. Its disk has room again.
+func startWithHole(t *testing.T) (*cluster, *member) {
 	c, isFull := newCluster(t, 1), false
 	mem := &vfs.Mem{Hook: func(op vfs.Op) error {
 		if isFull && op.Kind == vfs.OpWrite {
@@ -61,8 +86,8 @@ func TestUnrepairedHoleIsReportedAsGap(t *testing.T) {
 		return nil
 	}}
 	m := c.add(mem, nil)
-	for i := range 5 {
-		c.txn(put("a/1", fmt.Sprint(i)))
+	for _, key := range []string{"a/1", "z/1", "a/2", "a/3", "a/1"} {
+		c.txn(put(key, "value"))
 		m.Sync() // ends the block
 	}
 	c.takeSnapshot(m)
@@ -77,9 +102,7 @@ func TestUnrepairedHoleIsReportedAsGap(t *testing.T) {
 	c.start(m)
 	m.Drain()
 	isFull = false
-	if gaps := c.check(m, r); len(gaps) != 1 {
-		t.Errorf("got the gaps %v, want one", gaps)
-	}
+	return c, m
 }
 
 func TestDamageIsReportedAndFilled(t *testing.T) {

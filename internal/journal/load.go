@@ -217,13 +217,15 @@ func fitsNeighbours(headers []header, i int) bool {
 	return h.follows(&headers[i-1])
 }
 
+// hasHoles reports whether a block is missing before the last one. An incomplete record at the end
+// is no hole, because it lies outside the range of the segment.
 func hasHoles(headers []header) bool {
-	for i := range headers {
-		if !fitsNeighbours(headers, i) {
+	for i := 1; i < len(headers); i++ {
+		if !headers[i].follows(&headers[i-1]) {
 			return true
 		}
 	}
-	return false
+	return headers[0].before > 0
 }
 
 // resume verifies a segment that has no footer, and returns a builder that appends further records

@@ -63,6 +63,9 @@ func (j *Journal) Verify() {
 
 // verify reads a segment file, and verifies the checksums of its blocks and its index.
 func (j *Journal) verify(s *segment) error {
+	if err := s.checkComplete(); err != nil {
+		return err
+	}
 	r, err := j.openReader(s)
 	if err != nil {
 		return err

@@ -104,11 +104,11 @@ func (s *scanner) nextSegment() (err error) {
 	s.close()
 	seg := s.segments[len(s.segments)-1]
 	s.segments = s.segments[:len(s.segments)-1]
+	if err := seg.checkComplete(); err != nil { // the extent omits the keys of missing blocks
+		return err
+	}
 	if !s.filter.overlaps(&seg.extent) {
 		return nil
-	}
-	if seg.hasHoles {
-		return &damageError{name: seg.name, cause: errChecksum}
 	}
 	s.reader, err = s.j.openReader(seg)
 	if err != nil {

@@ -43,8 +43,7 @@ type segment struct {
 
 	// The block headers and the optional index stay in memory until the file's footer is written.
 	headers []header
-	// hasHoles is true if blocks are missing, and the repair at the start has failed. A scan must
-	// repair the file first, or it would skip the missing records without reporting a gap.
+	// hasHoles is true if blocks are missing, and the repair at the start has failed.
 	hasHoles bool
 	index    *index
 	// tail holds the records and values of a block that is not written yet, or is nil.
@@ -55,6 +54,14 @@ func (s *segment) sealed() bool { return s.footer > 0 }
 
 // empty reports whether the file has no valid block.
 func (s *segment) empty() bool { return s.top == 0 }
+
+// checkComplete reports missing blocks as damage, whose repair turns them into a gap.
+func (s *segment) checkComplete() error {
+	if s.hasHoles {
+		return &damageError{name: s.name, cause: errChecksum}
+	}
+	return nil
+}
 
 // summarize computes the ranges of revisions, times and keys in the segment s from the headers of
 // its blocks.
