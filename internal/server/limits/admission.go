@@ -125,6 +125,7 @@ const maxResumptionWait = 10 * time.Second
 func withCodeUnavailable(err error) error {
 	refusal := status.Convert(etcdapi.StatusOf(err)).Proto()
 	refusal.Code = int32(codes.Unavailable)
+	refusal.Message = err.Error() // etcd's client would derive the old code from etcd's message
 	return status.ErrorProto(refusal)
 }
 

@@ -159,11 +159,12 @@ func (l *Limits) ServeCalls(name string, stream grpc.ServerStream, serve func(re
 	s := l.identify(stream.Context(), client)
 	// The stream does not wait, because its client can send the calls separately.
 	c := l.assign(s)
-	if c != nil && !c.mayExceedShare(false) && !c.fits(0) {
+	isLasting := name == extension.CombinedMethod // the other streams carry one call
+	if c != nil && !c.mayExceedShare(isLasting) && !c.fits(0) {
 		l.limitReached("memory", l.open.budget.Load())
 		return etcdapi.StatusOf(l.reject(s, kv.ErrOverloaded))
 	}
-	if name == extension.CombinedMethod { // the other streams carry one call
+	if isLasting {
 		defer c.beginLasting()()
 	}
 	if err := stream.SendHeader(nil); err != nil {
