@@ -60,6 +60,9 @@ class FakeMember:
         for writer in self.writers:
             writer.transport.abort()
 
+    async def restart(self) -> None:
+        self._server = await asyncio.start_server(self._serve, "127.0.0.1", int(self.address.partition(":")[2]))
+
     def fail_connections(self, fault: Fault, future: int = 0) -> None:
         """Give a fault to the existing connections, and to a number of future ones."""
         self.faults = dict.fromkeys(range(len(self.writers) + future), fault)

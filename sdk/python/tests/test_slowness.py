@@ -393,6 +393,14 @@ class Proxy(Cluster):
         self.a.fail_connections("hangs", future=3)
         await asyncio.wait_for(self.renew(1), SOON)
 
+    async def test_restart_of_the_proxy_does_not_delay_the_new_connections(self) -> None:
+        self.a.kill()
+        self.a.fail_connections("hangs", future=4)
+        call = self.renew(1)
+        await asyncio.sleep(PATIENCE)
+        await self.a.restart()
+        await asyncio.wait_for(call, SOON)
+
     async def test_renewal_tries_a_new_connection_after_each_patience(self) -> None:
         await self.open_connections(3)
         self.a.fail_connections("hangs", future=3)

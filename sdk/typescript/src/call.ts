@@ -206,10 +206,10 @@ export class Call<T> {
     return this.#start(copy);
   }
 
-  /** Whether a renewal has one endpoint left, where only a new connection can help. */
+  /** Whether a renewal has no second endpoint, so that only a new connection can help. */
   #isUrgent(endpoints: Endpoint[]): boolean {
     const reachable = endpoints.filter((endpoint) => !this.#down.has(endpoint));
-    return this.#plan.kind === 'renewal' && reachable.length === 1;
+    return this.#plan.kind === 'renewal' && reachable.length <= 1;
   }
 
   #isUsable(endpoint: Endpoint): boolean {

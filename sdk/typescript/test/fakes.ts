@@ -70,6 +70,14 @@ export class FakeMember {
     this.#server.closeAllConnections();
   }
 
+  /** Refuses connections until `pause` ends. */
+  async restart(pause: () => Promise<void>): Promise<void> {
+    const { port } = this.#server.address() as AddressInfo;
+    this.kill();
+    await pause();
+    await once(this.#server.listen(port, '127.0.0.1'), 'listening');
+  }
+
   /** Gives a fault to the existing connections, and to a number of future ones. */
   failConnections(fault: Fault, future = 0): void {
     this.#faults = Array.from({ length: this.sockets.length + future }, () => fault);

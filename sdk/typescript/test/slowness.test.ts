@@ -356,6 +356,12 @@ test('behind a proxy, a dead second address does not delay the new connections',
   await soon(renew(1000));
 });
 
+test('a restart of the proxy does not delay the new connections', async (t) => {
+  const { a, renew } = await setUp(t, 1);
+  a.failConnections('hangs', 4);
+  await Promise.all([a.restart(() => sleep(50)), soon(renew(1000))]);
+});
+
 test('behind a proxy, one token moves all streams', async (t) => {
   const { transport, tokens } = await setUp(t, 1);
   const streams = Array.from({ length: 12 }, () => new Stream(transport, { method: 'GET', path: '/watch' }));

@@ -204,8 +204,8 @@ class Call(Generic[T]):
         return self._start(copy)
 
     def _is_urgent(self, endpoints: list[Endpoint]) -> bool:
-        """Whether a renewal has one endpoint left, so that only another connection can reach another member."""
-        return self._kind is Kind.RENEWAL and len(set(endpoints) - self._down) == 1
+        """Whether a renewal has no second endpoint, so that only another connection can reach another member."""
+        return self._kind is Kind.RENEWAL and len(set(endpoints) - self._down) <= 1
 
     def _is_usable(self, endpoint: Endpoint) -> bool:
         return endpoint not in self._refused and self._retry_at.get(endpoint, -math.inf) <= now()
