@@ -128,6 +128,44 @@ func TestClientsBetweenTwoCallsStayConnected(t *testing.T) {
 	})
 }
 
+// fillWithNewConnections exceeds the budget with busy connections that one caller has just opened.
+func fillWithNewConnections(l *Limits) (conns []*Account) {
+	for range 100 {
+		c, _ := connect(l, "heavy")
+		c.opened = time.Now()
+		conns = append(conns, c)
+	}
+	for _, c := range conns {
+		c.AddQueued(fairBudget / 100)
+	}
+	return conns
+}
+
+func TestNewConnectionWaitsForTheRoomOfAHeavyCaller(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newFairLimits()
+		heavy := fillWithNewConnections(l)
+		if c, _ := connect(l, "light"); c == nil {
+			t.Error("the connection of the light client was refused")
+		}
+		if !slices.ContainsFunc(heavy, func(c *Account) bool { return c.aborted.Load() }) {
+			t.Error("the heavy caller has lost no connection")
+		}
+	})
+}
+
+func TestClientBetweenTwoCallsOutlastsAHeavyCaller(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newFairLimits()
+		light := connectIdle(l, 1)[0]
+		fillWithNewConnections(l)
+		connect(l, "heavy")
+		if light.aborted.Load() {
+			t.Error("the light client has lost its connection to the heavy caller")
+		}
+	})
+}
+
 func TestCallThatStartsDuringTheSearchKeepsItsConnection(t *testing.T) {
 	table := newConnTable()
 	conns := newTestConns(t, table, 1, 1)

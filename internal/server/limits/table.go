@@ -144,7 +144,22 @@ func (t *connTable) closeIdle(size int64, idleFor time.Duration) (closed int) {
 		return cmp.Or(cmp.Compare(perAddress[b.address], perAddress[a.address]),
 			cmp.Compare(since[a], since[b]), cmp.Compare(a.id, b.id))
 	})
-	return t.closeFirst(idle, size, isIdle)
+	return t.closeFirst(t.spareLast(idle), size, isIdle)
+}
+
+// spareLast removes up to closeBatch recently used connections from the end of idle. Closing so few
+// would gain little, and their next call may already be on its way.
+func (t *connTable) spareLast(idle []*Account) []*Account {
+	room := min(closeBatch*connMemory, t.budget.Load()/idleShare)
+	for len(idle) > 0 {
+		last := &idle[len(idle)-1].usage
+		room -= last.bytes.Load()
+		if room < 0 || last.isIdleFor(idleTime) {
+			break
+		}
+		idle = idle[:len(idle)-1]
+	}
+	return idle
 }
 
 // reclaimIdle closes some connections that have been idle for idleTime, if the connections without
@@ -262,20 +277,28 @@ func (t *connTable) waitForClosing(ctx context.Context) {
 // makeRoom reports whether the server can accept the new connection c. If memory or file
 // descriptors are scarce, it closes idle connections. If none is idle, it closes connections of the
 // client that uses the most of the scarce resource.
+//
+// If those are all new, it waits until their calls have ended or it may close them. Further new
+// connections meanwhile wait in the queue of the listener.
 func (t *connTable) makeRoom(c Conn) bool {
-	lacksDescriptor := t.needsDescriptor(c)
-	if !lacksDescriptor && !t.mustClose(connMemory) {
-		return true
+	if t.needsDescriptor(c) {
+		return t.closeIdle(closeBatch*connMemory, 0) > 0 || t.shedBusiest(causeDescriptors, 0) > 0
 	}
-	if t.closeIdle(closeBatch*connMemory, 0) > 0 {
-		return true
+	for waited := time.Duration(0); waited <= newConnTime; waited += recheckInterval {
+		if !t.mustClose(connMemory) || t.closeIdle(closeBatch*connMemory, 0) > 0 {
+			return true
+		}
+		shares, _, _ := t.sum()
+		heaviest := shares.heaviest()
+		if heaviest.bytes <= closeBatch*connMemory {
+			return false
+		}
+		if t.shed(heaviest, closeBatch*connMemory) > 0 {
+			return true
+		}
+		time.Sleep(recheckInterval)
 	}
-	if lacksDescriptor {
-		return t.shedBusiest(causeDescriptors, 0) > 0
-	}
-	shares, _, _ := t.sum()
-	heaviest := shares.heaviest()
-	return heaviest.bytes > closeBatch*connMemory && t.shed(heaviest, closeBatch*connMemory) > 0
+	return false
 }
 
 // get returns an open connection, or nil.
