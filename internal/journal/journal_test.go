@@ -75,9 +75,32 @@ func TestUnrepairedHoleIsReportedAsGap(t *testing.T) {
 	})
 }
 
-// startWithHole returns a member that has lost the only record of z/1, and has not repaired its
-// file. Its disk has room again.
+func TestUnrepairedHoleInsideARecordIsReportedAsGap(t *testing.T) {
+	random := rand.NewChaCha8([32]byte{})
+	var large []kv.Op
+	for i := range 50 {
+		value := make([]byte, blockBytes/10)
+		_, _ = random.Read(value) // never fails
+		large = append(large, put(fmt.Sprint("a/", i), string(value)))
+	}
+	_, m := startWithoutSecondBlock(t, large, []kv.Op{put("z/1", "value")})
+	if _, gaps := m.records(t, kv.HistoryQuery{}); len(gaps) != 1 {
+		t.Errorf("got the gaps %v, want one", gaps)
+	}
+}
+
+// startWithHole returns a member that has lost the only record of z/1.
 func startWithHole(t *testing.T) (*cluster, *member) {
+	var txns [][]kv.Op
+	for _, key := range []string{"a/1", "z/1", "a/2", "a/3", "a/1"} {
+		txns = append(txns, []kv.Op{put(key, "value")})
+	}
+	return startWithoutSecondBlock(t, txns...)
+}
+
+// startWithoutSecondBlock returns a member that has lost a block of the records of txns, and has
+// not repaired its file. Its disk has room again.
+func startWithoutSecondBlock(t *testing.T, txns ...[]kv.Op) (*cluster, *member) {
 	c, isFull := newCluster(t, 1), false
 	mem := &vfs.Mem{Hook: func(op vfs.Op) error {
 		if isFull && op.Kind == vfs.OpWrite {
@@ -86,8 +109,8 @@ func startWithHole(t *testing.T) (*cluster, *member) {
 		return nil
 	}}
 	m := c.add(mem, nil)
-	for _, key := range []string{"a/1", "z/1", "a/2", "a/3", "a/1"} {
-		c.txn(put(key, "value"))
+	for _, ops := range txns {
+		c.txn(ops...)
 		m.Sync() // ends the block
 	}
 	c.takeSnapshot(m)

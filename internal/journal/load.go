@@ -217,15 +217,16 @@ func fitsNeighbours(headers []header, i int) bool {
 	return h.follows(&headers[i-1])
 }
 
-// hasHoles reports whether a block is missing before the last one. An incomplete record at the end
-// is no hole, because it lies outside the range of the segment.
+// hasHoles reports whether a block is missing before the last one.
 func hasHoles(headers []header) bool {
-	for i := 1; i < len(headers); i++ {
-		if !headers[i].follows(&headers[i-1]) {
+	end := int64(0)
+	for i := range headers {
+		if headers[i].offset != end {
 			return true
 		}
+		end = headers[i].end()
 	}
-	return headers[0].before > 0
+	return false
 }
 
 // resume verifies a segment that has no footer, and returns a builder that appends further records

@@ -104,6 +104,9 @@ func (s *scanner) nextSegment() (err error) {
 	s.close()
 	seg := s.segments[len(s.segments)-1]
 	s.segments = s.segments[:len(s.segments)-1]
+	if !s.filter.hasRevision(seg.prev.Revision, seg.top) {
+		return nil
+	}
 	if err := seg.checkComplete(); err != nil { // the extent omits the keys of missing blocks
 		return err
 	}
