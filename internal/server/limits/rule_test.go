@@ -157,11 +157,27 @@ func TestNewConnectionWaitsForTheRoomOfAHeavyCaller(t *testing.T) {
 func TestClientBetweenTwoCallsOutlastsAHeavyCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newFairLimits()
-		light := connectIdle(l, 1)[0]
+		stale := connectIdle(l, 1)[0]
+		stale.address++ // so it is the last candidate for closing
+		time.Sleep(idleTime)
+		light := connectIdle(l, 2)
 		fillWithNewConnections(l)
 		connect(l, "heavy")
-		if light.aborted.Load() {
-			t.Error("the light client has lost its connection to the heavy caller")
+		if light[0].aborted.Load() || light[1].aborted.Load() || !stale.aborted.Load() {
+			t.Error("want only the stale connection closed for the heavy caller")
+		}
+	})
+}
+
+func TestIdleConnectionMakesRoomAmongLightCallers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newFairLimits()
+		idle := connectIdle(l, 1)[0]
+		for i := 0; !l.open.mustClose(connMemory); i++ {
+			connect(l, fmt.Sprint("light", i))
+		}
+		if c, _ := connect(l, "new"); c == nil || !idle.aborted.Load() {
+			t.Error("the idle connection has not made room for a new one")
 		}
 	})
 }

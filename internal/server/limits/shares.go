@@ -27,6 +27,9 @@ type callerShare struct {
 	bytes, largestBytes int64
 }
 
+// isHeavy reports whether the caller uses enough to lose connections for those of others.
+func (s *callerShare) isHeavy() bool { return s.bytes > closeBatch*connMemory }
+
 // callerShares is indexed by [Account.callerKey].
 type callerShares map[uint64]*callerShare
 
@@ -74,10 +77,9 @@ func (all callerShares) heaviest() *callerShare {
 // busiest finds the caller with the most active connections, and returns these connections. A
 // connection is active while it has calls in progress. The result is empty if no caller has more
 // than closeBatch of them.
-func (t *connTable) busiest() *callerShare {
-	shares, _, _ := t.sum()
+func (all callerShares) busiest() *callerShare {
 	most := new(callerShare)
-	for _, s := range shares {
+	for _, s := range all {
 		if len(s.conns) > max(len(most.conns), closeBatch) {
 			most = s
 		}
@@ -89,7 +91,8 @@ func (t *connTable) busiest() *callerShare {
 // returns how many it has closed. It does nothing if that client has no more than the tolerated
 // number.
 func (t *connTable) shedBusiest(cause string, tolerated int) (closed int) {
-	s := t.busiest()
+	shares, _, _ := t.sum()
+	s := shares.busiest()
 	if len(s.conns) <= tolerated {
 		return 0
 	}

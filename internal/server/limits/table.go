@@ -121,10 +121,11 @@ func (t *connTable) needsDescriptor(c Conn) (scarce bool) {
 //
 // A newly opened connection also counts as idle until its first call arrives. closeIdle spares
 // these new connections if they are fewer than the busy connections of the busiest caller; see
-// connTable.busiest.
+// callerShares.busiest.
 func (t *connTable) closeIdle(size int64, idleFor time.Duration) (closed int) {
 	isIdle := func(c *Account) bool { return c.usage.isIdleFor(idleFor) }
-	busy := len(t.busiest().conns)
+	shares, _, _ := t.sum()
+	busy := len(shares.busiest().conns)
 	t.mu.Lock()
 	var idle []*Account
 	perAddress := map[uint64]int{}
@@ -144,20 +145,22 @@ func (t *connTable) closeIdle(size int64, idleFor time.Duration) (closed int) {
 		return cmp.Or(cmp.Compare(perAddress[b.address], perAddress[a.address]),
 			cmp.Compare(since[a], since[b]), cmp.Compare(a.id, b.id))
 	})
-	return t.closeFirst(t.spareLast(idle), size, isIdle)
+	if shares.heaviest().isHeavy() {
+		idle = t.spareLast(idle)
+	}
+	return t.closeFirst(idle, size, isIdle)
 }
 
-// spareLast removes up to closeBatch recently used connections from the end of idle. Closing so few
+// spareLast removes the last recently used connections from idle, up to closeBatch. Closing so few
 // would gain little, and their next call may already be on its way.
 func (t *connTable) spareLast(idle []*Account) []*Account {
 	room := min(closeBatch*connMemory, t.budget.Load()/idleShare)
-	for len(idle) > 0 {
-		last := &idle[len(idle)-1].usage
-		room -= last.bytes.Load()
-		if room < 0 || last.isIdleFor(idleTime) {
-			break
+	for i := len(idle) - 1; i >= 0 && room > 0; i-- {
+		usage := &idle[i].usage
+		if size := usage.bytes.Load(); size <= room && !usage.isIdleFor(idleTime) {
+			room -= size
+			idle = slices.Delete(idle, i, i+1)
 		}
-		idle = idle[:len(idle)-1]
 	}
 	return idle
 }
@@ -290,7 +293,7 @@ func (t *connTable) makeRoom(c Conn) bool {
 		}
 		shares, _, _ := t.sum()
 		heaviest := shares.heaviest()
-		if heaviest.bytes <= closeBatch*connMemory {
+		if !heaviest.isHeavy() {
 			return false
 		}
 		if t.shed(heaviest, closeBatch*connMemory) > 0 {
