@@ -18,7 +18,7 @@ func Get[T any, P interface {
 		return nil, nil
 	}
 	fields := P(new(T))
-	if err := (proto.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(b, fields); err != nil {
+	if err := Decode(b, fields, proto.UnmarshalOptions{DiscardUnknown: true}); err != nil {
 		return nil, err
 	}
 	return fields, nil

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/concord-kv/concord/internal/api/etcdapi/kvstream"
+	"github.com/concord-kv/concord/internal/api/extension"
 )
 
 const (
@@ -102,7 +102,7 @@ func (c *largeCodec) Unmarshal(data mem.BufferSlice, v any) error {
 	}
 	joined := data.MaterializeToBuffer(pool)
 	defer joined.Free()
-	return proto.UnmarshalOptions{RecursionLimit: kvstream.MaxDepth}.Unmarshal(joined.ReadOnlyData(), m)
+	return extension.Decode(joined.ReadOnlyData(), m, proto.UnmarshalOptions{})
 }
 
 // messagePool is a [mem.BufferPool] for the sizes that isPooledSize accepts. It does not clear

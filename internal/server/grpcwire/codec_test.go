@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/concord-kv/concord/internal/api/etcdapi/kvstream"
+	"github.com/concord-kv/concord/internal/api/extension"
 )
 
 // randomTxn returns a random transaction and the number of its comparisons and operations.
@@ -75,13 +76,13 @@ func TestCountElements(t *testing.T) {
 // nested deeper than the decoder accepts.
 func TestCountElementsDepth(t *testing.T) {
 	var deep []byte
-	for range 3 * kvstream.MaxDepth {
+	for range 3 * extension.MaxDepth {
 		inner := append([]byte{0x22}, varint(len(deep))...)
 		inner = append(inner, deep...)
 		deep = append(append([]byte{0x12}, varint(len(inner))...), inner...)
 	}
-	if n := kvstream.CountElements(deep, 1<<30); n != kvstream.MaxDepth+1 {
-		t.Errorf("counted %d elements, want %d", n, kvstream.MaxDepth+1)
+	if n := kvstream.CountElements(deep, 1<<30); n != extension.MaxDepth+1 {
+		t.Errorf("counted %d elements, want %d", n, extension.MaxDepth+1)
 	}
 }
 
@@ -153,4 +154,24 @@ func allocatedBytes() uint64 {
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	return m.TotalAlloc
+}
+
+// The decoder would skip unknown groups recursively, with a megabyte of stack for each message.
+func TestNestedGroupsAreRejected(t *testing.T) {
+	groups := append(bytes.Repeat([]byte{0x7b}, 8000), bytes.Repeat([]byte{0x7c}, 8000)...)
+	inField := func(tag byte, b []byte) []byte { return append(append([]byte{tag}, varint(len(b))...), b...) }
+	for _, c := range []struct {
+		name    string
+		encoded []byte
+		isValid bool
+	}{
+		{"at the top", groups, false},
+		{"in a put", inField(0x12, inField(0x12, groups)), false},
+		{"in the value of a put", inField(0x12, inField(0x12, inField(0x12, groups))), true},
+	} {
+		err := NewCodec(128, nil).Unmarshal(mem.BufferSlice{mem.SliceBuffer(c.encoded)}, new(pb.TxnRequest))
+		if (err == nil) != c.isValid {
+			t.Errorf("groups %s: got the error %v", c.name, err)
+		}
+	}
 }

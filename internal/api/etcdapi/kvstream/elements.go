@@ -1,6 +1,10 @@
 package kvstream
 
-import "google.golang.org/protobuf/encoding/protowire"
+import (
+	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/concord-kv/concord/internal/api/extension"
+)
 
 // Field numbers of etcdserverpb.TxnRequest and RequestOp.
 const (
@@ -8,15 +12,12 @@ const (
 	fieldNested                              protowire.Number = 4
 )
 
-// MaxDepth is the nesting of messages that the server decodes. Each level needs stack memory.
-const MaxDepth = 128
-
 // CountElements counts the comparisons and operations of an encoded transaction. It stops counting
 // above the given maximum, or at malformed data, which the decoder reports later.
 func CountElements(txn []byte, most int) int { return countElements(txn, most, 0) }
 
 func countElements(txn []byte, most, depth int) (n int) {
-	if depth > MaxDepth {
+	if depth > extension.MaxDepth {
 		return 0 // the decoder rejects the message
 	}
 	for len(txn) > 0 && n <= most {
@@ -42,21 +43,7 @@ func countElements(txn []byte, most, depth int) (n int) {
 // consumeField reads the first protobuf field of b. value is nil if the field is not
 // length-delimited. rest is nil if b has no valid field.
 func consumeField(b []byte) (num protowire.Number, value, rest []byte) {
-	num, typ, n := protowire.ConsumeTag(b)
-	if n < 0 {
-		return 0, nil, nil
-	}
-	b = b[n:]
-	if typ == protowire.BytesType {
-		value, n = protowire.ConsumeBytes(b)
-		if n < 0 {
-			return 0, nil, nil
-		}
-		return num, value, b[n:]
-	}
-	n = protowire.ConsumeFieldValue(num, typ, b)
-	if n < 0 {
-		return 0, nil, nil
-	}
-	return num, nil, b[n:]
+	var f extension.Field
+	rest = f.Consume(b)
+	return protowire.Number(f.Tag.Number()), f.Bytes, rest
 }
