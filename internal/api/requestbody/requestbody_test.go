@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"math/rand/v2"
+	"runtime"
 	"testing"
 	"testing/iotest"
 )
@@ -25,5 +26,32 @@ func TestRead(t *testing.T) {
 				t.Errorf("cut after %d bytes: got %d bytes, %v", size, len(got), err)
 			}
 		}
+	}
+}
+
+func TestRefusedBodiesReuseTheirMemory(t *testing.T) {
+	const requests, size = 200, 250 << 10
+	data := make([]byte, size)
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	for range requests {
+		refused := io.MultiReader(bytes.NewReader(data), iotest.ErrReader(errors.New("refused")))
+		if _, err := Read(refused, size); err == nil {
+			t.Fatal("the error is lost")
+		}
+	}
+	runtime.ReadMemStats(&after)
+	// With the race detector, a pool drops a quarter of its items.
+	if cost := (after.TotalAlloc - before.TotalAlloc) / requests; cost > size/2 {
+		t.Errorf("a refused body of %d bytes has allocated %d bytes", size, cost)
+	}
+}
+
+func TestBodiesShareNoMemory(t *testing.T) {
+	const size = (pooledParts + 2) * maxPart
+	first, err := Read(bytes.NewReader(make([]byte, size)), size)
+	_, secondErr := Read(bytes.NewReader(bytes.Repeat([]byte{1}, size)), size)
+	if err := errors.Join(err, secondErr); err != nil || !bytes.Equal(first, make([]byte, size)) {
+		t.Errorf("the first body has changed, or a read has failed: %v", err)
 	}
 }

@@ -127,7 +127,7 @@ type countedBody struct {
 }
 
 // jsonBufferFactor estimates how many bytes of memory each received byte of JSON needs. It is 2
-// because the JSON decoder grows its buffer by doubling.
+// because the parts of a message are joined when it is complete.
 const jsonBufferFactor = 2
 
 var errIncompleteLimit = errors.New("request canceled: incomplete client requests use too much memory; try again")

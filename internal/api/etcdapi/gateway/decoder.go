@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"bufio"
 	"bytes"
 	"cmp"
 	"context"
@@ -74,7 +75,7 @@ type messageBody struct {
 	kind    bodyKind
 	cancel  context.CancelCauseFunc
 
-	ahead   []byte // was read together with the previous message
+	stream  *bufio.Reader // nil until the first message of a stream
 	nesting nesting
 }
 
@@ -134,7 +135,12 @@ func (b *messageBody) decode(m proto.Message, types extension.JSONTypes) error {
 // only returns the message of a body whose size and caller [Gateway.ServeHTTP] has limited. It
 // reads the whole body, because net/http notices a disconnect only after its end.
 func (b *messageBody) only() (json.RawMessage, error) {
-	body, err := requestbody.Read(b, b.request.ContentLength)
+	return readMessage(b, b.request.ContentLength)
+}
+
+// readMessage reads r to its end, and returns the first message.
+func readMessage(r io.Reader, announced int64) (json.RawMessage, error) {
+	body, err := requestbody.Read(r, announced)
 	if err != nil {
 		return nil, err
 	}
@@ -150,22 +156,24 @@ func (b *messageBody) only() (json.RawMessage, error) {
 	}
 }
 
-// next returns the text of the next message. Each message has its own json.Decoder, so that an
-// idle stream does not keep the buffer of a large one.
+// next returns the text of the next message of a stream.
+//
+// A json.Decoder reports a syntax error at once, even if the brackets never close. It reads only
+// the start of a long message, for which it would allocate up to five times the size.
 func (b *messageBody) next() (text json.RawMessage, err error) {
 	if counted, ok := b.ReadCloser.(interface{ MessageComplete() }); ok {
 		counted.MessageComplete() // the previous message has been passed on
 	}
-	unread := bytes.NewReader(b.ahead)
-	d := json.NewDecoder(io.MultiReader(unread, &messageReader{body: b}))
-	if err := d.Decode(&text); err != nil {
-		return nil, err
+	if b.stream == nil {
+		b.stream = bufio.NewReader(b)
 	}
-	if used := d.InputOffset(); used <= unread.Size() {
-		b.ahead = b.ahead[used:]
-		return text, nil
+	message := &messageReader{body: b}
+	start := &io.LimitedReader{R: message, N: shortBody}
+	d := json.NewDecoder(start)
+	err = d.Decode(&text)
+	if start.N == 0 && (err == io.EOF || err == io.ErrUnexpectedEOF) {
+		return readMessage(io.MultiReader(d.Buffered(), message), -1)
 	}
-	b.ahead, err = io.ReadAll(d.Buffered())
 	return text, err
 }
 
@@ -176,21 +184,23 @@ func (b *messageBody) maxMessage() int64 {
 	return b.gateway.limit
 }
 
-// messageReader reads one message, and enforces the limits of its size and depth.
+// messageReader reads one message of a stream up to its last bracket, and enforces the limits of
+// its size and depth.
 type messageReader struct {
 	body       *messageBody
 	read       int64
 	authorized bool
+	ended      bool
 }
 
 func (r *messageReader) Read(p []byte) (int, error) {
+	if r.ended {
+		return 0, io.EOF
+	}
 	b := r.body
 	left := b.maxMessage() - r.read
 	if left <= 0 {
 		return 0, b.refuse(&http.MaxBytesError{})
-	}
-	if b.nesting.isTooDeep() {
-		return 0, errNesting
 	}
 	if r.read > anonymousBytes && !r.authorized {
 		if err := b.gateway.authorize(b.request); err != nil {
@@ -199,13 +209,16 @@ func (r *messageReader) Read(p []byte) (int, error) {
 		}
 		r.authorized = true
 	}
-	n, err := b.Read(p[:min(int64(len(p)), left, shortBody)])
-	n = b.nesting.scan(p[:n])
-	r.read += int64(n)
-	if b.nesting.isTooDeep() {
-		err = errNesting // the decoder first returns the messages before it
+	if _, err := b.stream.Peek(1); err != nil {
+		return 0, err
 	}
-	return n, err
+	arrived, _ := b.stream.Peek(int(min(int64(len(p)), left, int64(b.stream.Buffered())))) // cannot fail
+	n, ended := b.nesting.scan(arrived)
+	if b.nesting.isTooDeep() {
+		return 0, errNesting
+	}
+	r.read, r.ended = r.read+int64(n), ended
+	return b.stream.Read(p[:n])
 }
 
 // countElements returns the number of objects, lists and other items of lists in a JSON text.

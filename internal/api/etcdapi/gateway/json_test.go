@@ -50,15 +50,22 @@ func allocatedBytes() uint64 {
 	return m.TotalAlloc
 }
 
-func newDecoder(t *testing.T, kind bodyKind, body io.Reader) interface{ Decode(any) error } {
+func newGateway(t *testing.T) *Gateway {
 	g, err := New(gate.New(nil, gate.Config{}), 64<<20, grpcwire.MaxElements(1000), limits.New(limits.Options{}), slog.Default())
-	m, marshalerErr := newJSONMarshaler()
-	if err := errors.Join(err, marshalerErr); err != nil {
+	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { g.Close(t.Context()) })
+	return g
+}
+
+func newDecoder(t *testing.T, kind bodyKind, body io.Reader) interface{ Decode(any) error } {
+	m, err := newJSONMarshaler()
+	if err != nil {
+		t.Fatal(err)
+	}
 	r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/v3/kv/txn", body)
-	return m.NewDecoder(&messageBody{ReadCloser: r.Body, gateway: g, request: r, kind: kind, cancel: func(error) {}})
+	return m.NewDecoder(&messageBody{ReadCloser: r.Body, gateway: newGateway(t), request: r, kind: kind, cancel: func(error) {}})
 }
 
 func TestMessagesOfAStream(t *testing.T) {

@@ -20,8 +20,9 @@ type nesting struct {
 
 func (n *nesting) isTooDeep() bool { return n.depth > maxNesting }
 
-// scan takes the next bytes of the stream, and returns how many of them are within maxNesting.
-func (n *nesting) scan(text []byte) int {
+// scan takes the next bytes of the stream, and returns how many it has used. It stops after the
+// last bracket of a message, and before a bracket that exceeds maxNesting.
+func (n *nesting) scan(text []byte) (used int, messageEnded bool) {
 	for i, c := range text {
 		switch {
 		case n.escaped:
@@ -34,10 +35,13 @@ func (n *nesting) scan(text []byte) int {
 			n.depth++
 		case c == '}' || c == ']':
 			n.depth--
+			if n.depth == 0 {
+				return i + 1, true
+			}
 		}
 		if n.isTooDeep() {
-			return i
+			return i, false
 		}
 	}
-	return len(text)
+	return len(text), false
 }

@@ -37,9 +37,15 @@ func FuzzNesting(f *testing.F) {
 		lists := int(around) % (2 * maxNesting)
 		text := []byte(strings.Repeat("[", lists) + inner + strings.Repeat("]", lists))
 		var n nesting
-		scanned := n.scan(text[:int(cut)%(len(text)+1)])
-		if !n.isTooDeep() {
-			scanned += n.scan(text[scanned:])
+		scanned := 0
+		for _, end := range []int{int(cut) % (len(text) + 1), len(text)} {
+			for scanned < end && !n.isTooDeep() {
+				used, ended := n.scan(text[scanned:end])
+				scanned += used
+				if ended && json.Valid(text) && !json.Valid(text[:scanned]) {
+					t.Fatalf("the message has ended after %d of %d bytes", scanned, len(text))
+				}
+			}
 		}
 		if !json.Valid(text) {
 			return
