@@ -115,23 +115,41 @@ func (t *connTable) needsDescriptor(c Conn) (scarce bool) {
 }
 
 // closeIdle closes connections that have had no call for the time idleFor, until size bytes of
-// memory are free or none remains. It begins with the client address that has the most idle
-// connections. Among the connections of one address, it first closes the one that has been idle for
-// the longest time.
-//
-// A newly opened connection also counts as idle until its first call arrives. closeIdle spares
-// these new connections if they are fewer than the busy connections of the busiest caller; see
-// callerShares.busiest.
+// memory are free or none remains. Beside a heavy caller, it spares a few recent ones.
 func (t *connTable) closeIdle(size int64, idleFor time.Duration) (closed int) {
-	isIdle := func(c *Account) bool { return c.usage.isIdleFor(idleFor) }
 	shares, _, _ := t.sum()
+	idle := t.listIdle(shares, idleFor)
+	if shares.heaviest().isHeavy() {
+		idle = t.spareLast(idle)
+	}
+	return t.closeFirst(idle, size, func(c *Account) bool { return c.usage.isIdleFor(idleFor) })
+}
+
+// freeDescriptors closes a batch of idle connections, or else of those of the busiest caller.
+func (t *connTable) freeDescriptors() (closed int) {
+	shares, _, _ := t.sum()
+	isIdle := func(c *Account) bool { return c.usage.isIdleFor(0) }
+	if closed := t.closeFirst(t.listIdle(shares, 0), closeBatch*connMemory, isIdle); closed > 0 {
+		return closed
+	}
+	return t.shedBusiest(causeDescriptors, 0)
+}
+
+// listIdle returns the connections that have had no call for the time idleFor, in the order in
+// which to close them. It begins with the client address that has the most idle connections, and
+// among those of one address with the one that has been idle for the longest time.
+//
+// A newly opened connection also counts as idle until its first call arrives. listIdle omits these
+// new connections if they are fewer than the busy connections of the busiest caller; see
+// callerShares.busiest.
+func (t *connTable) listIdle(shares callerShares, idleFor time.Duration) []*Account {
 	busy := len(shares.busiest().conns)
 	t.mu.Lock()
 	var idle []*Account
 	perAddress := map[uint64]int{}
 	since := map[*Account]int64{} // the order must not change during the sort
 	for _, c := range t.open {
-		if isIdle(c) && !c.aborted.Load() {
+		if c.usage.isIdleFor(idleFor) && !c.aborted.Load() {
 			since[c] = c.usage.idleSince.Load()
 			idle = append(idle, c)
 			perAddress[c.address]++
@@ -145,10 +163,7 @@ func (t *connTable) closeIdle(size int64, idleFor time.Duration) (closed int) {
 		return cmp.Or(cmp.Compare(perAddress[b.address], perAddress[a.address]),
 			cmp.Compare(since[a], since[b]), cmp.Compare(a.id, b.id))
 	})
-	if shares.heaviest().isHeavy() {
-		idle = t.spareLast(idle)
-	}
-	return t.closeFirst(idle, size, isIdle)
+	return idle
 }
 
 // spareLast removes the last recently used connections from idle, up to closeBatch. Closing so few
@@ -285,7 +300,7 @@ func (t *connTable) waitForClosing(ctx context.Context) {
 // connections meanwhile wait in the queue of the listener.
 func (t *connTable) makeRoom(c Conn) bool {
 	if t.needsDescriptor(c) {
-		return t.closeIdle(closeBatch*connMemory, 0) > 0 || t.shedBusiest(causeDescriptors, 0) > 0
+		return t.freeDescriptors() > 0
 	}
 	for waited := time.Duration(0); waited <= newConnTime; waited += recheckInterval {
 		if !t.mustClose(connMemory) || t.closeIdle(closeBatch*connMemory, 0) > 0 {

@@ -141,7 +141,12 @@ func TestReservedDescriptors(t *testing.T) {
 	if table.makeRoom(client) {
 		t.Error("a connection was accepted with a reserved descriptor")
 	}
-	conns := newTestConns(t, table, 1)
+	table.limitMemory(fairBudget)
+	conns := newTestConns(t, table, 1, 2)
+	conns[0].SetCalls(1)
+	conns[0].SetCalls(0) // a recent call protects it only while memory is scarce
+	conns[1].SetCalls(1)
+	conns[1].AddQueued(2 * closeBatch * connMemory)
 	if !table.makeRoom(client) || !conns[0].aborted.Load() {
 		t.Errorf("the idle connection was closed for a new one: %v, want true", conns[0].aborted.Load())
 	}
