@@ -29,11 +29,22 @@ import (
 type crowdedMember struct {
 	*concord.Node
 	isFull        atomic.Bool
+	refusedCalls  atomic.Int64
 	refusedLogins atomic.Int64 // how many more logins it refuses
 }
 
 func (m *crowdedMember) refuses(ctx context.Context) bool {
-	return m.isFull.Load() && kv.CallerOf(ctx) != nil && !workqueue.HasStarted(ctx)
+	if !m.isFull.Load() || kv.CallerOf(ctx) == nil || workqueue.HasStarted(ctx) {
+		return false
+	}
+	m.refusedCalls.Add(1)
+	return true
+}
+
+// Grant passes no queue, but changes the cluster.
+func (m *crowdedMember) Grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) {
+	m.isFull.Store(true)
+	return m.Node.Grant(ctx, g)
 }
 
 func (m *crowdedMember) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
@@ -101,6 +112,47 @@ func TestAdmittedLocksFinish(t *testing.T) {
 		must(t, err)
 		if got := <-result; !strings.HasPrefix(got, "200") {
 			t.Errorf("%s: %s", path, got)
+		}
+	}
+}
+
+func TestAdmittedRequestsWithSeveralStepsFinish(t *testing.T) {
+	t.Parallel()
+	m, s, _ := startCrowded(t, Config{Limits: kv.Limits{Ops: 16}})
+	web := webClientOf(s)
+	if code, text := web.exchange(t.Context(), "PUT", "/v1/cluster/history", strings.NewReader(`{"enabled":true}`)); code != http.StatusOK {
+		t.Fatal(text)
+	}
+	var many kv.Txn
+	for i := range 50 {
+		many.Success = append(many.Success, kv.Op{Kind: kv.OpPut, Key: fmt.Append(nil, "many/", i)})
+	}
+	written, err := m.Node.Txn(t.Context(), many)
+	must(t, err)
+	for _, id := range []kv.LeaseID{1, 2, 3} {
+		_, err := m.Node.Grant(t.Context(), kv.Grant{ID: id, TTL: time.Hour})
+		must(t, err)
+	}
+	for _, r := range []struct{ method, path, body string }{
+		{"PUT", "/v1/keys/json", `{"a":1}`},
+		{"PATCH", "/v1/keys/json", `{"b":2}`},
+		{"POST", "/v1/history/undo", fmt.Sprintf(`{"revisions":[%d]}`, written.Revision)},
+		{"POST", "/v1/locks/a", ""},
+		{"POST", "/v1/locks/b?request-id=0123456789abcdef:1", ""},
+		{"POST", "/v1/locks/c?lease=1", ""},
+		{"DELETE", "/v1/locks/c?lease=1&keep-lease", ""},
+		{"PUT", "/v1/services/web/1", `{"address":"192.0.2.1","port":80}`},
+		{"DELETE", "/v1/services/web/1", ""},
+		{"POST", "/v1/queues/q", `{"data":"job"}`},
+		{"POST", "/v1/queue-claims/q?lease=2", ""},
+		{"PATCH", "/v1/queue-claims/q?lease=2&retry-delay=0&interrupted", `{}`},
+		{"POST", "/v1/queue-claims/q?lease=3", ""},
+		{"DELETE", "/v1/queue-claims/q?lease=3", ""},
+	} {
+		m.isFull.Store(false)
+		code, text := web.exchange(t.Context(), r.method, r.path, strings.NewReader(r.body))
+		if refused := m.refusedCalls.Swap(0); code >= http.StatusMultipleChoices || refused > 0 || !m.isFull.Load() {
+			t.Errorf("%s %s: %d steps were refused; has written: %v; response: %d %s", r.method, r.path, refused, m.isFull.Load(), code, text)
 		}
 	}
 }

@@ -101,6 +101,16 @@ func (s *RequestStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) 
 	return res, err
 }
 
+// Grant implements [kv.Store]. It counts as a write, because a refusal of the next step would leave
+// the lease behind.
+func (s *RequestStore) Grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) {
+	res, err := s.Store.Grant(ctx, g)
+	if err == nil {
+		s.hasWritten.Store(true)
+	}
+	return res, err
+}
+
 // Watch starts a watch. It first releases the memory reserved for the result of the previous call
 // on s, so that other requests can use this memory while the watch waits.
 func (s *RequestStore) Watch(ctx context.Context, w kv.WatchRequest) iter.Seq2[kv.WatchBatch, error] {
