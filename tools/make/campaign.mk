@@ -77,6 +77,7 @@ locks: ## kill, suspend and disconnect processes that use locks for LOCKS_TIME (
 	go -C test/programs run ./locks -duration $(LOCKS_TIME) -seed $(SEED)
 
 clients: ## run the table of failures with Go, Python, TypeScript and shell clients, and then all of them together during FAULTS (30) faults of members, with seed SEED (1)
+	command -v ip >/dev/null && command -v nft >/dev/null || apt-get install -y --no-install-recommends iproute2 nftables
 	FAULTS=$(or $(FAULTS),30) SEED=$(SEED) .ci/sdk scenario
 
 DEPLOYMENTS ?= 20
