@@ -101,7 +101,7 @@ func nextHeapLimit(margin int64) time.Duration {
 // goroutines, which must then grow again. There is less garbage on a small machine, see
 // [resources.Budget.Garbage], and if it takes more than maxGarbageSeconds to arise.
 const (
-	minGarbage        = 16 << 20
+	minGarbage        = 30 << 20
 	maxGarbageSeconds = 8
 )
 

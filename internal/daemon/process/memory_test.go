@@ -54,7 +54,7 @@ func TestGCPercent(t *testing.T) {
 		inUseMiB, scannedMiB, allocatedMiB uint64
 		want                               int
 	}{
-		{8, 8, 0, 100}, {8, 8, 10, 200}, {3, 3, 10, gcPercent}, {20, 4, 300, 100}, {40, 40, 1, 100}, {40, 40, 70, 200}, {40, 40, 300, 250},
+		{8, 8, 0, 100}, {12, 12, 10, 250}, {3, 3, 10, gcPercent}, {20, 4, 300, 150}, {40, 40, 1, 100}, {40, 40, 70, 200}, {40, 40, 300, 250},
 		{200, 10, 900, 25},
 	} {
 		if got := gcPercentFor(c.inUseMiB<<20, c.scannedMiB<<20, c.allocatedMiB<<20, minGarbage); got != c.want {
