@@ -87,9 +87,14 @@ func newMemberServer(t *testing.T, node *concord.Node) *memberServer {
 
 func newMemberServerWith(t *testing.T, node *concord.Node, cfg Config) *memberServer {
 	t.Helper()
+	return newStoreServer(t, node, node, cfg)
+}
+
+func newStoreServer(t *testing.T, store kv.Store, node *concord.Node, cfg Config) *memberServer {
+	t.Helper()
 	l := virtual.Listen(t)
 	cfg.Listeners = []net.Listener{l}
-	s, err := New(node, node, cfg)
+	s, err := New(store, node, cfg)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -3,6 +3,7 @@ package etcdapi
 import (
 	"context"
 	"log/slog"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -78,6 +79,10 @@ func (o Options) withDefaults() Options {
 
 // API implements etcd's gRPC services for one member. All methods are safe for concurrent use.
 type API struct {
+	// largeReads is a semaphore that limits how many large range responses are built at the same
+	// time. The limit leaves half of the CPU cores for small requests.
+	largeReads chan struct{}
+
 	// Set by New, then read only.
 	store        waitingStore // adds the caller to each call
 	gate         *gate.Gate
@@ -108,7 +113,8 @@ type API struct {
 func New(g *gate.Gate, o Options) *API {
 	cfg := g.Config()
 	a := &API{
-		gate: g, stopped: g.Stopping(), opts: o.withDefaults(),
+		largeReads: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)),
+		gate:       g, stopped: g.Stopping(), opts: o.withDefaults(),
 		cluster: cfg.Cluster, caps: cfg.Capabilities, identity: cfg.Capabilities.Identity, limits: cfg.Limits, callerLimits: cfg.CallerLimits,
 	}
 	a.store = waitingStore{Store: g.Store(CredentialsOf), api: a, policy: likeEtcd}

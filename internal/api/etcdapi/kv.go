@@ -28,9 +28,11 @@ const sizeSlack = 64
 // reservation for the result. They are in one struct so that a request needs only one allocation
 // for them.
 type rangeReply struct {
-	resp   pb.RangeResponse
-	header pb.ResponseHeader
-	memory gate.ResultMemory
+	turns   chan struct{} // API.largeReads
+	hasTurn bool
+	resp    pb.RangeResponse
+	header  pb.ResponseHeader
+	memory  gate.ResultMemory
 }
 
 // Range returns keys.
@@ -50,17 +52,16 @@ func (s *kvServer) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResp
 	}
 	q := toRange(r, x.GetWanted())
 	q.Level = readLevel(q, x)
-	reply := &rangeReply{memory: s.resultMemory(ctx)}
-	store := s.storeFor(x.GetWanted())
-	q.Reserve = reply.memory.Reserve
-	res, err := gate.Read(&reply.memory, func() (kv.RangeResult, error) { return store.Range(ctx, q) })
+	reply := &rangeReply{memory: s.resultMemory(ctx), turns: s.largeReads}
+	defer reply.endTurn()
+	res, err := reply.read(ctx, s.storeFor(x.GetWanted()), q)
 	if err != nil {
-		return nil, toStatus(err)
+		return nil, err
 	}
 	finishRange(r, &res, x.GetWanted())
 	resp := &reply.resp
 	resp.More, resp.Count = res.More, res.Count
-	if reply.memory.Reserved() >= largeResult && len(res.KVs) >= manyKeys {
+	if reply.hasTurn && len(res.KVs) >= manyKeys {
 		resp.ProtoReflect().SetUnknown(encodeKVs(res.KVs, x.GetWanted()))
 	} else {
 		resp.Kvs = fromKVs(res.KVs, x.GetWanted())

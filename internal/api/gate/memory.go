@@ -58,9 +58,6 @@ func (m *ResultMemory) Reserve(bytes int64) error {
 	return nil
 }
 
-// Reserved returns the size of the result for which memory is reserved, in bytes.
-func (m *ResultMemory) Reserved() int64 { return m.reserved }
-
 // Grow is like Reserve for a result whose size is not known in advance. total is its size so far.
 // A read that must be repeated gets twice as much, so that its attempts cost at most twice its
 // work.

@@ -46,6 +46,7 @@
 //	kept        request, watch, waiter  the budget    when it ends     the rule
 //	elements    768 bytes each          elements      with the reply   it waits, if it has the time
 //	member      writes, long reads      its queues    when it is done  it waits, if it has the time
+//	large read  one of half the cores   etcd's API    when encoded     it waits
 //	result      2 x size; gateway: 10x  Results       after the reply  it waits, without a result
 //	unread      queued messages         the budget    when it is sent  connections are closed
 //
