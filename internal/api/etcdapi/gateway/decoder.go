@@ -171,7 +171,8 @@ func (b *messageBody) next() (text json.RawMessage, err error) {
 	start := &io.LimitedReader{R: message, N: shortBody}
 	d := json.NewDecoder(start)
 	err = d.Decode(&text)
-	if start.N == 0 && (err == io.EOF || err == io.ErrUnexpectedEOF) {
+	isIncomplete := err == io.EOF || err == io.ErrUnexpectedEOF
+	if isIncomplete && start.N == 0 {
 		return readMessage(io.MultiReader(d.Buffered(), message), -1)
 	}
 	return text, err
