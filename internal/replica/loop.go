@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"runtime"
 	"strconv"
 	"time"
 
@@ -69,23 +68,10 @@ func (r *Replica) takeOutput() core.Output {
 // delayed.
 func (r *Replica) awaitMoreCalls() {
 	if n := r.proposals.openCount(); n > 0 && r.core.ReadyForGroup(n, 0) {
-		yieldWhileGrowing(n, r.proposals.openCount)
+		r.yielder.yieldWhileGrowing(n, r.proposals.openCount)
 	}
 	if n := r.reads.concurrent(); n > 0 {
-		yieldWhileGrowing(n, r.reads.concurrent)
-	}
-}
-
-// yieldWhileGrowing lets other goroutines run until count() stops changing. It yields at most 8
-// times. n is the initial count.
-func yieldWhileGrowing(n int, count func() int) {
-	for range 8 {
-		runtime.Gosched()
-		before := n
-		n = count()
-		if n == before {
-			return
-		}
+		r.yielder.yieldWhileGrowing(n, r.reads.concurrent)
 	}
 }
 
@@ -129,7 +115,7 @@ func (r *Replica) dispatch(o core.Output) {
 			// Let the goroutines that send the messages run before the log write starts. Otherwise,
 			// they can be queued on a thread that is blocked in fsync. The followers would then
 			// receive the entries later.
-			runtime.Gosched()
+			r.yielder.yield()
 		}
 		now := r.proposals.now()
 		for _, w := range o.Writes {

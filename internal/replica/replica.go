@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"runtime"
 	"runtime/debug"
 	"sync"
 	"sync/atomic"
@@ -75,6 +76,7 @@ type Replica struct {
 	// Owned by runCore.
 	core     *core.Core
 	rejected rejectedMessages
+	yielder  yielder
 	// failedSends has an element for each member to which this leader has sent a snapshot.
 	failedSends map[uint64]*attempts.Reminder
 
@@ -167,6 +169,7 @@ func New(cfg Config) (*Replica, error) {
 	r := &Replica{
 		cfg:           cfg,
 		core:          c,
+		yielder:       yielder{gosched: runtime.Gosched},
 		failedSends:   map[uint64]*attempts.Reminder{},
 		applier:       core.NewApplier(cfg.Machine, cfg.ID, incarnation, snapshot),
 		inbox:         newInbox(max(64<<20, 2*int64(opt.MaxCommandBytes))),
