@@ -263,16 +263,14 @@ func (c *call) decodeGzip(message *kvstream.EncodedMessage, v any) error {
 // decode admits a call before it decodes its request. Decoding a flood of refused requests would
 // leave no CPU time for the admitted ones. isReserved is true if a pool has counted the request.
 func (c *call) decode(data mem.BufferSlice, v any, isReserved bool) error {
+	ops := countOps(data, v)
 	if c.isUnary && c.account != nil && !isReserved {
-		if err := c.admit(int64(data.Len())); err != nil {
+		if err := c.admit(int64(data.Len()), ops); err != nil {
 			return err
 		}
 	}
-	if _, isTxn := v.(*pb.TxnRequest); isTxn {
-		joined := data.MaterializeToBuffer(mem.NopBufferPool{})
-		defer joined.Free()
-		data = mem.BufferSlice{joined}
-		release, err := c.receiver.Limits.ReserveOps(c.Context(), kvstream.CountElements(joined.ReadOnlyData(), joined.Len()))
+	if ops > 0 {
+		release, err := c.receiver.Limits.ReserveOps(c.Context(), ops)
 		if err != nil {
 			return err
 		}
@@ -284,9 +282,19 @@ func (c *call) decode(data mem.BufferSlice, v any, isReserved bool) error {
 	return nil
 }
 
-// admit holds the memory for a request of size bytes.
-func (c *call) admit(size int64) error {
-	release, err := c.account.AdmitCall(c.Context(), c.kind, size)
+// countOps returns the number of comparisons and operations in data if v is a transaction, or 0.
+func countOps(data mem.BufferSlice, v any) int {
+	if _, isTxn := v.(*pb.TxnRequest); !isTxn {
+		return 0
+	}
+	joined := data.MaterializeToBuffer(mem.DefaultBufferPool())
+	defer joined.Free()
+	return kvstream.CountElements(joined.ReadOnlyData(), joined.Len())
+}
+
+// admit holds the memory for a request of size bytes, with ops comparisons and operations.
+func (c *call) admit(size int64, ops int) error {
+	release, err := c.account.AdmitCall(c.Context(), c.kind, size, ops)
 	if err == nil {
 		c.hold(release)
 	} else if c.parser != nil {

@@ -52,6 +52,7 @@
 //
 // A call "has the time" if it would, at the recent speed of the queue, wait for at most three
 // quarters of the time until its deadline; behind the calls of its own connection, one quarter.
+// With each new call that a queue refuses, it also refuses the oldest if that has waited longer.
 //
 // A request is large above [LargeMessage], and then skips the stages "arrived" and "running".
 // Large HTTP requests that wait before their body may hold half of the possible connections.

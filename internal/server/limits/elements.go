@@ -45,15 +45,24 @@ func (l *Limits) ReserveElements(ctx context.Context, n int) (release func(), er
 	return func() { l.elements.Release(r) }, nil
 }
 
+// opsMemory returns the reservation of a gRPC transaction with n comparisons and operations.
+func opsMemory(n int) int64 {
+	if n <= fewOps {
+		return 0
+	}
+	return int64(n) * elementBytes
+}
+
 // ReserveOps waits until there is memory to decode and execute a gRPC transaction with n
 // comparisons and operations. It refuses a call that would miss its deadline.
 func (l *Limits) ReserveOps(ctx context.Context, n int) (release func(), err error) {
-	if n <= fewOps {
+	size := opsMemory(n)
+	if size == 0 {
 		return func() {}, nil
 	}
 	from := l.open.get(etcdapi.OriginOf(ctx).Conn)
 	// The reservation ends before the response is sent, so it has no holder.
-	r, err := l.elements.reserve(ctx, from, nil, int64(n)*elementBytes, (*workqueue.Queue).Enter)
+	r, err := l.elements.reserve(ctx, from, nil, size, (*workqueue.Queue).Enter)
 	if errors.Is(err, context.Canceled) { // the client has left, which is no overload
 		return nil, etcdapi.StatusOf(err)
 	}

@@ -198,7 +198,7 @@ func startCalls(t *testing.T, c *Account, n int, size int64, finish chan struct{
 	for i := range n {
 		c.SetCalls(i + 1 - int(refused.Load()))
 		go func() {
-			release, err := c.AdmitCall(t.Context(), KeyCall, size)
+			release, err := c.AdmitCall(t.Context(), KeyCall, size, 0)
 			if isRefusal(err) {
 				refused.Add(1)
 			} else if err == nil {
@@ -247,10 +247,10 @@ func TestConnectionThatWatchesFillCanStillCall(t *testing.T) {
 	l := newFairLimits()
 	c, _ := connect(l, "watcher")
 	fillShare(c)
-	if _, err := c.AdmitCall(t.Context(), KeyCall, 100); err != nil {
+	if _, err := c.AdmitCall(t.Context(), KeyCall, 100, 0); err != nil {
 		t.Errorf("a small call: %v", err)
 	}
-	if _, err := c.AdmitCall(t.Context(), KeyCall, 100_000); !isRefusal(err) {
+	if _, err := c.AdmitCall(t.Context(), KeyCall, 100_000, 0); !isRefusal(err) {
 		t.Errorf("a medium call: got %v, want a refusal", err)
 	}
 }
@@ -291,7 +291,7 @@ func TestLightMemberOfBusyFleetRenewsAndUnlocks(t *testing.T) {
 			startCalls(t, c, 14, 256, finish)
 		}
 		light.SetCalls(2) // a stream of renewals, and the new call
-		if _, err := light.AdmitCall(t.Context(), KindOf("v3lockpb.Lock", "Unlock"), 20); err != nil {
+		if _, err := light.AdmitCall(t.Context(), KindOf("v3lockpb.Lock", "Unlock"), 20, 0); err != nil {
 			t.Errorf("unlock: %v", err)
 		}
 		light.SetCalls(5)
@@ -329,7 +329,7 @@ func TestWaitersLeaveRoomForTheCallsThatEndTheirWait(t *testing.T) {
 	lock := KindOf("v3lockpb.Lock", "Lock")
 	for calls := 1; ; calls++ {
 		c.SetCalls(calls)
-		release, err := c.AdmitCall(t.Context(), lock, 20)
+		release, err := c.AdmitCall(t.Context(), lock, 20, 0)
 		if isRefusal(err) {
 			break
 		}
@@ -337,7 +337,7 @@ func TestWaitersLeaveRoomForTheCallsThatEndTheirWait(t *testing.T) {
 		c.beginLasting()
 	}
 	c.AddQueued(1 << 20) // the keys of the waiters reduce the budget
-	if _, err := c.AdmitCall(t.Context(), KindOf("v3lockpb.Lock", "Unlock"), 20); err != nil {
+	if _, err := c.AdmitCall(t.Context(), KindOf("v3lockpb.Lock", "Unlock"), 20, 0); err != nil {
 		t.Errorf("an unlock: %v", err)
 	}
 	if err := c.CheckKeyCall(t.Context()); err != nil {
@@ -347,7 +347,7 @@ func TestWaitersLeaveRoomForTheCallsThatEndTheirWait(t *testing.T) {
 	if err := l.awaitStream(t.Context(), c, overGRPC, false); err != nil {
 		t.Errorf("a renewal: %v", err)
 	}
-	if _, err := c.AdmitCall(t.Context(), lock, 20); !isRefusal(err) {
+	if _, err := c.AdmitCall(t.Context(), lock, 20, 0); !isRefusal(err) {
 		t.Errorf("a further lock: got %v, want a refusal", err)
 	}
 }
@@ -440,6 +440,25 @@ func TestTransactionsWaitForTheMemoryOfTheirOperations(t *testing.T) {
 		time.AfterFunc(time.Second, release)
 		if _, err := l.ReserveOps(t.Context(), fewOps+1); err != nil {
 			t.Errorf("a transaction that has waited has failed: %v", err)
+		}
+	})
+}
+
+func TestTransactionsWaitOnTheirConnectionForTheirElements(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size, ops, calls = 2000, 128, 200
+		c, _ := connect(newFairLimits(), "one")
+		var running atomic.Int64
+		for range calls {
+			go func() {
+				if _, err := c.AdmitCall(t.Context(), KeyCall, size, ops); err == nil {
+					running.Add(1)
+				}
+			}()
+		}
+		synctest.Wait()
+		if got, want := running.Load(), int64(fairBudget/spareShare/(size+CallMemory+ops*elementBytes)); got != want {
+			t.Errorf("%d transactions run, want %d", got, want)
 		}
 	})
 }

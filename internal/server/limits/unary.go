@@ -43,7 +43,7 @@ func KindOf(service, method string) CallKind {
 // size, or nil. It counts nothing. This refusal is much cheaper, which leaves the CPU to the
 // admitted calls if a client repeats its calls without a pause.
 func (c *Account) CheckKeyCall(ctx context.Context) error {
-	mayBeAdmitted := c.mayExceedShare(false) || c.fits(CallMemory) && !c.keyCalls.IsFullFor(ctx)
+	mayBeAdmitted := c.mayExceedShare(false) || c.fits(CallMemory) && !c.keyCalls.Refuses(ctx)
 	if mayBeAdmitted {
 		return nil
 	}
@@ -54,11 +54,15 @@ func (c *Account) CheckKeyCall(ctx context.Context) error {
 	return etcdapi.StatusOf(kv.ErrOverloaded)
 }
 
-// AdmitCall counts a gRPC call whose request of size bytes has arrived, and is not decoded yet. It
-// returns when the call may run. Its error is a gRPC status, and means that nothing was done.
-func (c *Account) AdmitCall(ctx context.Context, kind CallKind, size int64) (release func(), err error) {
+// AdmitCall counts a gRPC call whose request of size bytes has arrived, and is not decoded yet. ops
+// is the argument of [Limits.ReserveOps], or 0. AdmitCall returns when the call may run. Its error
+// is a gRPC status, and means that nothing was done.
+func (c *Account) AdmitCall(ctx context.Context, kind CallKind, size int64, ops int) (release func(), err error) {
 	// A running call also needs the decoded request, and a stack that reaches into the member.
 	running := size + CallMemory
+	// A transaction's turn also covers its elements, although their own pool counts them. Otherwise
+	// it would wait in both queues, and could start so late that its client has given up.
+	turn := running + opsMemory(ops)
 	isSmall := size <= smallRequest && c.mayExceedShare(kind == WaitingCall)
 	if !isSmall && kind != LoginCall && !c.fits(size+running) {
 		c.limits.limitReached("waiting", c.table.budget.Load())
@@ -72,7 +76,7 @@ func (c *Account) AdmitCall(ctx context.Context, kind CallKind, size int64) (rel
 	// delayed logins would prolong the overload whose end they wait for.
 	c.table.transient.Add(CallMemory)
 	if kind == KeyCall {
-		err = c.awaitTurn(ctx, running)
+		err = c.awaitTurn(ctx, turn)
 	}
 	if err != nil {
 		c.table.transient.Add(-CallMemory)
@@ -84,7 +88,7 @@ func (c *Account) AdmitCall(ctx context.Context, kind CallKind, size int64) (rel
 		c.table.transient.Add(-CallMemory)
 		c.addTransient(-size - running)
 		if kind == KeyCall {
-			c.keyCalls.Leave(running)
+			c.keyCalls.Leave(turn)
 			c.countKeyCall(-1)
 		}
 	}, nil

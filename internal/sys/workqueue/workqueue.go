@@ -15,6 +15,9 @@ var ErrFull = errors.New("workqueue: the queue is full")
 // Queue is a weighted semaphore that admits calls in order. It refuses a new call that would wait
 // for more than 3/4 of the time that it has left. Otherwise an overload would admit each call just
 // before its deadline, so that none would finish in time.
+//
+// The queue cannot tell the start of an overload from a burst, and lets both wait. So with each new
+// call that it refuses, it also refuses the oldest one if that has already waited for too long.
 type Queue struct {
 	// quarters is how much of its time a call may spend in the queue.
 	quarters time.Duration
@@ -28,10 +31,12 @@ type Queue struct {
 }
 
 type waiter struct {
-	weight   int64
-	since    time.Time
-	served   int64 // the value of Queue.served at that time
-	admitted chan struct{}
+	weight int64
+	since  time.Time
+	served int64 // the value of Queue.served at that time
+	// overdue is when the call has used up its time in the queue. It is zero if it has no limit.
+	overdue time.Time
+	result  chan error // receives nil or ErrFull
 }
 
 // New returns a queue that runs calls with a total weight of capacity. A heavier call runs alone.
@@ -75,33 +80,42 @@ func (q *Queue) Enter(ctx context.Context, weight int64) error {
 	if q.TryEnter(weight) {
 		return nil
 	}
-	if !HasStarted(ctx) && q.IsFullFor(ctx) {
+	deadline, hasDeadline := ctx.Deadline()
+	if !hasDeadline || HasStarted(ctx) {
+		return q.Wait(ctx, weight)
+	}
+	if q.Refuses(ctx) {
 		return ErrFull
 	}
-	return q.Wait(ctx, weight)
+	return q.wait(ctx, weight, time.Now().Add(q.allowance(time.Until(deadline))))
 }
 
 // Wait is like Enter, but never refuses the call.
 func (q *Queue) Wait(ctx context.Context, weight int64) error {
+	return q.wait(ctx, weight, time.Time{})
+}
+
+func (q *Queue) wait(ctx context.Context, weight int64, overdue time.Time) error {
 	q.mu.Lock()
-	w := &waiter{weight: weight, since: time.Now(), served: q.served, admitted: make(chan struct{})}
+	w := &waiter{weight: weight, since: time.Now(), served: q.served, overdue: overdue, result: make(chan error, 1)}
 	place := q.waiters.PushBack(w)
 	q.waiting += weight
 	q.admit()
 	q.mu.Unlock()
 	select {
-	case <-w.admitted:
-		return nil
+	case err := <-w.result:
+		return err
 	case <-ctx.Done():
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	select {
-	case <-w.admitted:
-		q.used -= weight
+	case err := <-w.result:
+		if err == nil {
+			q.used -= weight
+		}
 	default:
-		q.waiters.Remove(place)
-		q.waiting -= weight
+		q.remove(place)
 	}
 	q.admit()
 	return ctx.Err()
@@ -117,8 +131,9 @@ func (q *Queue) Leave(weight int64) {
 
 func (q *Queue) fits(weight int64) bool { return q.used == 0 || q.used+weight <= q.capacity }
 
-// IsFullFor reports whether a new call must be refused.
-func (q *Queue) IsFullFor(ctx context.Context) bool {
+// Refuses reports whether a new call must be refused. It then also refuses the oldest call, if
+// that is overdue.
+func (q *Queue) Refuses(ctx context.Context) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	deadline, hasDeadline := ctx.Deadline()
@@ -133,8 +148,22 @@ func (q *Queue) IsFullFor(ctx context.Context) bool {
 	if progress := q.served - oldest.served; progress > 0 && q.waiting > progress && waited > left/8 {
 		expected = time.Duration(float64(waited) * float64(q.waiting) / float64(progress))
 	}
-	return expected > left/4*q.quarters
+	if expected <= q.allowance(left) {
+		return false
+	}
+	if !oldest.overdue.IsZero() && time.Now().After(oldest.overdue) {
+		q.remove(q.waiters.Front())
+		oldest.result <- ErrFull
+		q.admit()
+	}
+	return true
 }
+
+// allowance returns how long a call may wait if it has the time left until its deadline.
+func (q *Queue) allowance(left time.Duration) time.Duration { return left / 4 * q.quarters }
+
+// remove takes a waiter out of the queue. The caller holds q.mu.
+func (q *Queue) remove(place *list.Element) { q.waiting -= q.waiters.Remove(place).(*waiter).weight }
 
 // admit starts waiting calls while they fit. The caller holds q.mu.
 func (q *Queue) admit() {
@@ -144,10 +173,9 @@ func (q *Queue) admit() {
 		if !q.fits(w.weight) {
 			return
 		}
+		q.remove(first)
 		q.used += w.weight
-		q.waiters.Remove(first)
-		q.waiting -= w.weight
 		q.served += w.weight
-		close(w.admitted)
+		w.result <- nil
 	}
 }

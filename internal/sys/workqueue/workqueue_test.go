@@ -146,9 +146,71 @@ func TestFrontQueueLeavesMostOfTheTimeToLaterOnes(t *testing.T) {
 		time.Sleep(time.Second)
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		defer cancel()
-		if !front.IsFullFor(ctx) || last.IsFullFor(ctx) {
+		if !front.Refuses(ctx) || last.Refuses(ctx) {
 			t.Errorf("for a wait of half the time, the front queue is full: %v, and the other: %v",
-				front.IsFullFor(ctx), last.IsFullFor(ctx))
+				front.Refuses(ctx), last.Refuses(ctx))
+		}
+	})
+}
+
+// startBurst lets n calls with a deadline of 8 s wait in q, and returns their results.
+func startBurst(t *testing.T, ctx context.Context, q *Queue, n int) <-chan error {
+	ctx, cancel := context.WithTimeout(ctx, 8*time.Second)
+	t.Cleanup(cancel)
+	results := make(chan error, n)
+	for range n {
+		go func() { results <- q.Enter(ctx, 1) }()
+	}
+	synctest.Wait()
+	return results
+}
+
+func TestEachRefusalTakesOneOverdueCallWithIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := NewFront(1)
+		q.TryEnter(1)
+		burst := startBurst(t, t.Context(), q, 3)
+		refuseOne := func() {
+			if err := enterWithin(t, q, time.Second); !errors.Is(err, ErrFull) {
+				t.Fatalf("a new call got %v, want ErrFull", err)
+			}
+			synctest.Wait()
+		}
+		time.Sleep(time.Second)
+		refuseOne()
+		if len(burst) != 0 {
+			t.Fatalf("a call that still has time got %v", <-burst)
+		}
+		time.Sleep(2 * time.Second)
+		refuseOne()
+		if len(burst) != 1 || !errors.Is(<-burst, ErrFull) {
+			t.Fatal("the queue has not refused exactly one overdue call")
+		}
+		for range 2 {
+			q.Leave(1)
+			if err := <-burst; err != nil {
+				t.Errorf("the rest of the burst got %v", err)
+			}
+		}
+		q.Leave(1)
+		if !q.TryEnter(1) {
+			t.Error("the refused call has kept a place")
+		}
+	})
+}
+
+func TestStartedCallIsNeverOverdue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := New(1)
+		q.TryEnter(1)
+		started := startBurst(t, Started(t.Context()), q, 1)
+		time.Sleep(7 * time.Second)
+		if err := enterWithin(t, q, time.Second); !errors.Is(err, ErrFull) {
+			t.Fatalf("a new call got %v, want ErrFull", err)
+		}
+		q.Leave(1)
+		if err := <-started; err != nil {
+			t.Error(err)
 		}
 	})
 }
