@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -16,11 +17,13 @@ import (
 	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
-// largeResultMember needs 5 MiB for the key "large", and builds that result until finish is closed.
+// largeResultMember needs 5 MiB for the key "large", and builds that result until finish is closed,
+// or else for the duration work.
 type largeResultMember struct {
 	*concord.Node
 	building atomic.Int64
 	finish   chan struct{}
+	work     time.Duration
 }
 
 func (m *largeResultMember) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
@@ -31,7 +34,10 @@ func (m *largeResultMember) Range(ctx context.Context, r kv.Range) (kv.RangeResu
 		return kv.RangeResult{}, err
 	}
 	m.building.Add(1)
-	<-m.finish
+	if m.finish != nil {
+		<-m.finish
+	}
+	time.Sleep(m.work)
 	return kv.RangeResult{}, nil
 }
 
@@ -58,5 +64,62 @@ func TestLargeResultsLeaveHalfOfTheCores(t *testing.T) {
 		}
 		close(m.finish)
 		readers.Wait()
+	})
+}
+
+func readLargeKey(ctx context.Context, p *memberServer) error {
+	_, err := pb.NewKVClient(p.conn).Range(ctx, &pb.RangeRequest{Key: []byte("large")})
+	return err
+}
+
+// The server closes the connection of a slow reader only if it sees that others wait for memory.
+func TestLargeReadsWaitForMemoryWithoutATurn(t *testing.T) {
+	virtual.Run(t, func(t *testing.T) {
+		m := &largeResultMember{Node: concordtest.Start(t, 1, concord.MemoryLimit(1<<30)).Node(0)}
+		p := newStoreServer(t, m, m.Node, Config{})
+		defer func() { must(t, p.end()) }()
+		results := p.limits.Results
+		unread := results.TryReserve(nil, results.Size())
+		reads := runtime.GOMAXPROCS(0) + 2
+		var readers sync.WaitGroup
+		for range reads {
+			readers.Go(func() {
+				if err := readLargeKey(t.Context(), p); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		time.Sleep(time.Second)
+		if got := results.Waiting(); got != int64(reads) {
+			t.Errorf("%d reads wait for memory, want all %d", got, reads)
+		}
+		results.Release(unread)
+		readers.Wait()
+	})
+}
+
+func TestLargeReadsKeepTheirThroughputUnderOverload(t *testing.T) {
+	virtual.Run(t, func(t *testing.T) {
+		const work, duration = 100 * time.Millisecond, 30 * time.Second
+		m := &largeResultMember{Node: concordtest.Start(t, 1).Node(0), work: work}
+		p := newStoreServer(t, m, m.Node, Config{})
+		defer func() { must(t, p.end()) }()
+		capacity := max(1, runtime.GOMAXPROCS(0)/2) * int(duration/work)
+		var inTime atomic.Int64
+		var readers sync.WaitGroup
+		for range 2 * capacity {
+			readers.Go(func() {
+				ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+				defer cancel()
+				if readLargeKey(ctx, p) == nil {
+					inTime.Add(1)
+				}
+			})
+			time.Sleep(duration / time.Duration(2*capacity+1))
+		}
+		readers.Wait()
+		if got := int(inTime.Load()); got < capacity*9/10 {
+			t.Errorf("%d reads have ended in time, want about %d", got, capacity)
+		}
 	})
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/concord-kv/concord/internal/keys/clusterclock"
 	"github.com/concord-kv/concord/internal/keys/filter"
 	"github.com/concord-kv/concord/internal/sys/panics"
+	"github.com/concord-kv/concord/internal/sys/workqueue"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -79,9 +80,9 @@ func (o Options) withDefaults() Options {
 
 // API implements etcd's gRPC services for one member. All methods are safe for concurrent use.
 type API struct {
-	// largeReads is a semaphore that limits how many large range responses are built at the same
-	// time. The limit leaves half of the CPU cores for small requests.
-	largeReads chan struct{}
+	// largeReads limits how many large range responses are built at the same time. The limit
+	// leaves half of the CPU cores for small requests.
+	largeReads *workqueue.Queue
 
 	// Set by New, then read only.
 	store        waitingStore // adds the caller to each call
@@ -113,7 +114,7 @@ type API struct {
 func New(g *gate.Gate, o Options) *API {
 	cfg := g.Config()
 	a := &API{
-		largeReads: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)),
+		largeReads: workqueue.New(int64(max(1, runtime.GOMAXPROCS(0)/2))),
 		gate:       g, stopped: g.Stopping(), opts: o.withDefaults(),
 		cluster: cfg.Cluster, caps: cfg.Capabilities, identity: cfg.Capabilities.Identity, limits: cfg.Limits, callerLimits: cfg.CallerLimits,
 	}

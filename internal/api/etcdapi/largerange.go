@@ -9,47 +9,65 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/concord-kv/concord/internal/api/gate"
+	"github.com/concord-kv/concord/internal/sys/workqueue"
 	"github.com/concord-kv/concord/kv"
 )
 
-// These thresholds decide how a read uses the semaphore API.largeReads:
-//   - With at least largeResult bytes, it needs a slot.
-//   - If it also has at least manyKeys keys, it keeps the slot while its response is encoded.
+// A read with at least largeResult bytes needs a turn in API.largeReads. If it also has at least
+// manyKeys keys, it keeps the turn while its response is encoded.
 const largeResult, manyKeys = 4 << 20, 1024
 
 var errNoTurn = errors.New("too many large results are being built")
 
-// read reads a range of keys. If the result is large, read first waits for a slot of the semaphore
-// API.largeReads. The error is a gRPC status. The caller must call endTurn to release the slot.
+// read reads a range of keys. If the result is large, read first waits for a turn. The error is a
+// gRPC status. The caller must call endTurn.
 func (r *rangeReply) read(ctx context.Context, store waitingStore, q kv.Range) (kv.RangeResult, error) {
-	for q.Reserve = r.reserve; ; r.hasTurn = true {
-		res, err := gate.Read(&r.memory, func() (kv.RangeResult, error) { return store.Range(ctx, q) })
-		if !errors.Is(err, errNoTurn) {
-			return res, toStatus(err)
-		}
-		select {
-		case r.turns <- struct{}{}:
-		case <-ctx.Done():
-			return res, toStatus(ctx.Err())
-		}
+	q.Reserve = r.reserve
+	read := func() (kv.RangeResult, error) { return store.Range(ctx, q) }
+	res, err := gate.Read(&r.memory, read)
+	if !errors.Is(err, errNoTurn) {
+		return res, toStatus(err)
 	}
+	switch err := r.turns.Enter(ctx, 1); {
+	case errors.Is(err, workqueue.ErrFull):
+		return res, toStatus(kv.ErrOverloaded)
+	case err != nil:
+		return res, toStatus(err)
+	}
+	r.turn = turnHeld
+	res, err = gate.Read(&r.memory, read)
+	return res, toStatus(err)
 }
 
+// turnState says whether a read has had its turn. Each read gets at most one.
+type turnState int
+
+const (
+	noTurnYet turnState = iota
+	turnHeld
+	turnEnded
+)
+
 func (r *rangeReply) reserve(bytes int64) error {
-	if bytes >= largeResult && !r.hasTurn {
-		select {
-		case r.turns <- struct{}{}:
-			r.hasTurn = true
-		default:
+	if bytes >= largeResult && r.turn == noTurnYet {
+		if !r.turns.TryEnter(1) {
 			return errNoTurn
 		}
+		r.turn = turnHeld
 	}
-	return r.memory.Reserve(bytes)
+	err := r.memory.Reserve(bytes)
+	if err != nil {
+		// The read may now wait for memory that a slow client holds. The server closes that client's
+		// connection only for the reads that it sees waiting for memory, and not for a turn.
+		r.endTurn()
+	}
+	return err
 }
 
 func (r *rangeReply) endTurn() {
-	if r.hasTurn {
-		<-r.turns
+	if r.turn == turnHeld {
+		r.turns.Leave(1)
+		r.turn = turnEnded
 	}
 }
 
