@@ -129,7 +129,11 @@ func (t *connTable) closeIdle(size int64, idleFor time.Duration) (closed int) {
 func (t *connTable) freeDescriptors() (closed int) {
 	shares, _, _ := t.sum()
 	isIdle := func(c *Account) bool { return c.usage.isIdleFor(0) }
-	if closed := t.closeFirst(t.listIdle(shares, 0), closeBatch*connMemory, isIdle); closed > 0 {
+	idle := t.listIdle(shares, 0)
+	if len(shares.busiest().conns) > 0 {
+		idle = t.spareLast(idle)
+	}
+	if closed := t.closeFirst(idle, closeBatch*connMemory, isIdle); closed > 0 {
 		return closed
 	}
 	return t.shedBusiest(causeDescriptors, 0)

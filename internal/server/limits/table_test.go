@@ -152,6 +152,20 @@ func TestReservedDescriptors(t *testing.T) {
 	}
 }
 
+func TestFloodLosesItsDescriptorsBeforeALightClient(t *testing.T) {
+	table := newConnTable()
+	table.limitMemory(fairBudget)
+	conns := newTestConns(t, table, append([]uint64{1}, slices.Repeat([]uint64{2}, 2*closeBatch)...)...)
+	for _, c := range conns {
+		c.SetCalls(1)
+	}
+	light := conns[0]
+	light.SetCalls(0)
+	if closed := table.freeDescriptors(); closed == 0 || light.aborted.Load() {
+		t.Errorf("the connections %v were closed, want only some of the flood", abortedConns(conns))
+	}
+}
+
 // TestBusyAddress checks that an address with many waiting requests does not exclude new clients,
 // and that its newest connections are closed first.
 func TestBusyAddress(t *testing.T) {
