@@ -9,8 +9,10 @@ const (
 	maxYields = 8
 	// A yield that lasts longer than slowYield shows that many goroutines wait for the CPU.
 	slowYield = 20 * time.Millisecond
-	// After a slow yield, the loop does not yield for restFactor times its duration.
+	// After a slow yield, the loop does not yield for restFactor times its duration, and for
+	// at most maxRest, because a suspended process sees a very slow one.
 	restFactor = 20
+	maxRest    = 30 * time.Second
 )
 
 // yielder lets other goroutines run before the Raft loop continues, which makes batches larger.
@@ -29,7 +31,7 @@ func (y *yielder) yield() {
 	}
 	y.gosched()
 	if took := time.Since(began); took > slowYield {
-		y.resume = time.Now().Add(restFactor * took)
+		y.resume = time.Now().Add(min(restFactor*took, maxRest))
 	}
 }
 
