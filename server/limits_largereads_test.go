@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"errors"
 	"runtime"
 	"sync"
 	"sync/atomic"
@@ -17,7 +18,7 @@ import (
 	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
-// largeResultMember needs 5 MiB for the key "large", and builds that result until finish is closed,
+// largeResultMember needs 16 MiB for the key "large", and builds that result until finish is closed,
 // or else for the duration work.
 type largeResultMember struct {
 	*concord.Node
@@ -30,7 +31,7 @@ func (m *largeResultMember) Range(ctx context.Context, r kv.Range) (kv.RangeResu
 	if string(r.Key) != "large" {
 		return m.Node.Range(ctx, r)
 	}
-	if err := r.Reserve(5 << 20); err != nil {
+	if err := r.Reserve(16 << 20); err != nil {
 		return kv.RangeResult{}, err
 	}
 	m.building.Add(1)
@@ -38,8 +39,13 @@ func (m *largeResultMember) Range(ctx context.Context, r kv.Range) (kv.RangeResu
 		<-m.finish
 	}
 	time.Sleep(m.work)
+	if m.building.Add(-1) >= int64(turnsForLargeResults()) {
+		return kv.RangeResult{}, errors.New("too many results were built at once")
+	}
 	return kv.RangeResult{}, nil
 }
+
+func turnsForLargeResults() int { return max(1, runtime.GOMAXPROCS(0)/2) }
 
 func TestLargeResultsLeaveHalfOfTheCores(t *testing.T) {
 	virtual.Run(t, func(t *testing.T) {
@@ -52,7 +58,7 @@ func TestLargeResultsLeaveHalfOfTheCores(t *testing.T) {
 			}
 		}
 		read("small") // connects
-		turns := max(1, runtime.GOMAXPROCS(0)/2)
+		turns := turnsForLargeResults()
 		var readers sync.WaitGroup
 		for range turns + 2 {
 			readers.Go(func() { read("large") })
@@ -101,10 +107,14 @@ func TestLargeReadsWaitForMemoryWithoutATurn(t *testing.T) {
 func TestLargeReadsKeepTheirThroughputUnderOverload(t *testing.T) {
 	virtual.Run(t, func(t *testing.T) {
 		const work, duration = 100 * time.Millisecond, 30 * time.Second
-		m := &largeResultMember{Node: concordtest.Start(t, 1).Node(0), work: work}
+		limit := int64(turnsForLargeResults()) << 30
+		m := &largeResultMember{Node: concordtest.Start(t, 1, concord.MemoryLimit(limit)).Node(0), work: work}
 		p := newStoreServer(t, m, m.Node, Config{})
 		defer func() { must(t, p.end()) }()
-		capacity := max(1, runtime.GOMAXPROCS(0)/2) * int(duration/work)
+		results := p.limits.Results
+		unread := results.TryReserve(nil, results.Size())
+		time.AfterFunc(time.Second, func() { results.Release(unread) }) // the shortage must leave no trace
+		capacity := turnsForLargeResults() * int(duration/work)
 		var inTime atomic.Int64
 		var readers sync.WaitGroup
 		for range 2 * capacity {

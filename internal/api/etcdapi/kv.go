@@ -29,11 +29,11 @@ const sizeSlack = 64
 // reservation for the result. They are in one struct so that a request needs only one allocation
 // for them.
 type rangeReply struct {
-	turns  *workqueue.Queue // API.largeReads
-	turn   turnState
-	resp   pb.RangeResponse
-	header pb.ResponseHeader
-	memory gate.ResultMemory
+	turns   *workqueue.Queue // API.largeReads
+	hasTurn bool
+	resp    pb.RangeResponse
+	header  pb.ResponseHeader
+	memory  gate.ResultMemory
 }
 
 // Range returns keys.
@@ -62,7 +62,7 @@ func (s *kvServer) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResp
 	finishRange(r, &res, x.GetWanted())
 	resp := &reply.resp
 	resp.More, resp.Count = res.More, res.Count
-	if reply.turn != noTurnYet && len(res.KVs) >= manyKeys {
+	if reply.hasTurn && len(res.KVs) >= manyKeys {
 		resp.ProtoReflect().SetUnknown(encodeKVs(res.KVs, x.GetWanted()))
 	} else {
 		resp.Kvs = fromKVs(res.KVs, x.GetWanted())

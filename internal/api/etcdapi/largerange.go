@@ -19,55 +19,52 @@ const largeResult, manyKeys = 4 << 20, 1024
 
 var errNoTurn = errors.New("too many large results are being built")
 
-// read reads a range of keys. If the result is large, read first waits for a turn. The error is a
-// gRPC status. The caller must call endTurn.
+// read reads a range of keys. The error is a gRPC status. The caller must call endTurn.
+//
+// A large read first takes its memory, and then its turn. It never waits for memory with a turn, or
+// a slow client could keep all turns, unnoticed by the guard that frees this memory.
 func (r *rangeReply) read(ctx context.Context, store waitingStore, q kv.Range) (kv.RangeResult, error) {
 	q.Reserve = r.reserve
-	read := func() (kv.RangeResult, error) { return store.Range(ctx, q) }
-	res, err := gate.Read(&r.memory, read)
-	if !errors.Is(err, errNoTurn) {
-		return res, toStatus(err)
-	}
-	switch err := r.turns.Enter(ctx, 1); {
-	case errors.Is(err, workqueue.ErrFull):
-		return res, toStatus(kv.ErrOverloaded)
-	case err != nil:
-		return res, toStatus(err)
-	}
-	r.turn = turnHeld
-	res, err = gate.Read(&r.memory, read)
+	res, err := gate.Read(&r.memory, func() (kv.RangeResult, error) {
+		res, err := store.Range(ctx, q)
+		if errors.Is(err, errNoTurn) {
+			if err = r.awaitTurn(ctx); err == nil {
+				res, err = store.Range(ctx, q)
+			}
+		}
+		if err != nil {
+			r.endTurn()
+		}
+		return res, err
+	})
 	return res, toStatus(err)
 }
 
-// turnState says whether a read has had its turn. Each read gets at most one.
-type turnState int
-
-const (
-	noTurnYet turnState = iota
-	turnHeld
-	turnEnded
-)
-
 func (r *rangeReply) reserve(bytes int64) error {
-	if bytes >= largeResult && r.turn == noTurnYet {
-		if !r.turns.TryEnter(1) {
+	if err := r.memory.Reserve(bytes); err != nil {
+		return err
+	}
+	if bytes >= largeResult && !r.hasTurn {
+		if r.hasTurn = r.turns.TryEnter(1); !r.hasTurn {
 			return errNoTurn
 		}
-		r.turn = turnHeld
 	}
-	err := r.memory.Reserve(bytes)
-	if err != nil {
-		// The read may now wait for memory that a slow client holds. The server closes that client's
-		// connection only for the reads that it sees waiting for memory, and not for a turn.
-		r.endTurn()
+	return nil
+}
+
+func (r *rangeReply) awaitTurn(ctx context.Context) error {
+	err := r.turns.Enter(ctx, 1)
+	if errors.Is(err, workqueue.ErrFull) {
+		return kv.ErrOverloaded
 	}
+	r.hasTurn = err == nil
 	return err
 }
 
 func (r *rangeReply) endTurn() {
-	if r.turn == turnHeld {
+	if r.hasTurn {
 		r.turns.Leave(1)
-		r.turn = turnEnded
+		r.hasTurn = false
 	}
 }
 

@@ -46,15 +46,15 @@
 //	kept        request, watch, waiter  the budget    when it ends     the rule
 //	elements    768 bytes each          elements      with the reply   it waits, if it has the time
 //	member      writes, long reads      its queues    when it is done  it waits, if it has the time
-//	large read  one of half the cores   etcd's API    when encoded     it waits, if it has the time
 //	result      2 x size; gateway: 10x  Results       after the reply  it waits, without a result
+//	large read  one of half the cores   etcd's API    when encoded     it waits, if it has the time
 //	unread      queued messages         the budget    when it is sent  connections are closed
 //
 // A call "has the time" if it would, at the recent speed of the queue, wait for at most three
 // quarters of the time until its deadline; behind the calls of its own connection, one quarter.
 // With each new call that a queue refuses, it also refuses the oldest if that has waited longer.
 //
-// A read learns its size in the member. After a wait for a core or for its result, it therefore
+// A read learns its size in the member. After a wait for its result or for a core, it therefore
 // passes the member's queues again, whose calls never wait for these two stages.
 //
 // A request is large above [LargeMessage], and then skips the stages "arrived" and "running".
