@@ -263,7 +263,15 @@ func (c *call) decodeGzip(message *kvstream.EncodedMessage, v any) error {
 // decode admits a call before it decodes its request. Decoding a flood of refused requests would
 // leave no CPU time for the admitted ones. isReserved is true if a pool has counted the request.
 func (c *call) decode(data mem.BufferSlice, v any, isReserved bool) error {
-	ops := countOps(data, v)
+	ops := 0
+	if _, isTxn := v.(*pb.TxnRequest); isTxn {
+		if isReserved { // its reservation covers one copy, which the codec can use too
+			joined := data.MaterializeToBuffer(mem.NopBufferPool{})
+			defer joined.Free()
+			data = mem.BufferSlice{joined}
+		}
+		ops = countOps(data)
+	}
 	if c.isUnary && c.account != nil && !isReserved {
 		if err := c.admit(int64(data.Len()), ops); err != nil {
 			return err
@@ -282,12 +290,9 @@ func (c *call) decode(data mem.BufferSlice, v any, isReserved bool) error {
 	return nil
 }
 
-// countOps returns the number of comparisons and operations in data if v is a transaction, or 0.
-func countOps(data mem.BufferSlice, v any) int {
-	if _, isTxn := v.(*pb.TxnRequest); !isTxn {
-		return 0
-	}
-	joined := data.MaterializeToBuffer(mem.DefaultBufferPool())
+// countOps returns the number of comparisons and operations of an encoded transaction.
+func countOps(txn mem.BufferSlice) int {
+	joined := txn.MaterializeToBuffer(mem.DefaultBufferPool())
 	defer joined.Free()
 	return kvstream.CountElements(joined.ReadOnlyData(), joined.Len())
 }
