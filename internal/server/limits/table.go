@@ -173,7 +173,10 @@ func (t *connTable) listIdle(shares callerShares, idleFor time.Duration) []*Acco
 // spareLast removes the last recently used connections from idle, up to closeBatch. Closing so few
 // would gain little, and their next call may already be on its way.
 func (t *connTable) spareLast(idle []*Account) []*Account {
-	room := min(closeBatch*connMemory, t.budget.Load()/idleShare)
+	room := int64(closeBatch * connMemory)
+	if budget := t.budget.Load(); budget > 0 {
+		room = min(room, budget/idleShare)
+	}
 	for i := len(idle) - 1; i >= 0 && room > 0; i-- {
 		usage := &idle[i].usage
 		if size := usage.bytes.Load(); size <= room && !usage.isIdleFor(idleTime) {

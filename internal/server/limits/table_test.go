@@ -154,7 +154,6 @@ func TestReservedDescriptors(t *testing.T) {
 
 func TestFloodLosesItsDescriptorsBeforeALightClient(t *testing.T) {
 	table := newConnTable()
-	table.limitMemory(fairBudget)
 	conns := newTestConns(t, table, append([]uint64{1}, slices.Repeat([]uint64{2}, 2*closeBatch)...)...)
 	for _, c := range conns {
 		c.SetCalls(1)
