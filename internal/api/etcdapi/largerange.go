@@ -21,38 +21,33 @@ var errNoTurn = errors.New("too many large results are being built")
 
 // read reads a range of keys. The error is a gRPC status. The caller must call endTurn.
 //
-// A large read first takes its memory, and then its turn. It never waits for memory with a turn, or
-// a slow client could keep all turns, unnoticed by the guard that frees this memory.
+// A large read takes its turn before its memory, and keeps it while it waits for that memory.
+// Otherwise a burst would fill the pool with unused reservations, and a read of a growing range
+// would alternate between both waits.
 func (r *rangeReply) read(ctx context.Context, store waitingStore, q kv.Range) (kv.RangeResult, error) {
 	q.Reserve = r.reserve
-	res, err := gate.Read(&r.memory, func() (kv.RangeResult, error) {
-		res, err := store.Range(ctx, q)
-		if errors.Is(err, errNoTurn) {
-			if err = r.awaitTurn(ctx); err == nil {
-				res, err = store.Range(ctx, q)
-			}
+	read := func() (kv.RangeResult, error) { return store.Range(ctx, q) }
+	res, err := gate.Read(&r.memory, read)
+	if errors.Is(err, errNoTurn) {
+		if err = r.awaitTurn(ctx); err == nil {
+			res, err = gate.Read(&r.memory, read)
 		}
-		if err != nil {
-			r.endTurn()
-		}
-		return res, err
-	})
+	}
 	return res, toStatus(err)
 }
 
 func (r *rangeReply) reserve(bytes int64) error {
-	if err := r.memory.Reserve(bytes); err != nil {
-		return err
-	}
 	if bytes >= largeResult && !r.hasTurn {
-		if r.hasTurn = r.turns.TryEnter(1); !r.hasTurn {
+		if !r.turns.TryEnter(1) {
 			return errNoTurn
 		}
+		r.hasTurn = true
 	}
-	return nil
+	return r.memory.Reserve(bytes)
 }
 
 func (r *rangeReply) awaitTurn(ctx context.Context) error {
+	defer r.memory.Announce()() // the reads that have the turns can be waiting for a slow client
 	err := r.turns.Enter(ctx, 1)
 	if errors.Is(err, workqueue.ErrFull) {
 		return kv.ErrOverloaded
@@ -64,7 +59,6 @@ func (r *rangeReply) awaitTurn(ctx context.Context) error {
 func (r *rangeReply) endTurn() {
 	if r.hasTurn {
 		r.turns.Leave(1)
-		r.hasTurn = false
 	}
 }
 

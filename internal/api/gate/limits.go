@@ -19,6 +19,9 @@ type CallerLimits interface {
 	// there is too little memory now and wait is false. The API calls release after the response
 	// was sent; see [StreamMemory.AfterDelivery].
 	ReserveResult(ctx context.Context, from Origin, bytes int64, wait bool) (release func(), err error)
+	// AnnounceResult records, until end is called, that a call waits behind others that need memory
+	// for their results. A client that keeps this memory for too long then loses its connection.
+	AnnounceResult(from Origin) (end func())
 	// LargestResult returns the most bytes that ReserveResult accepts now.
 	LargestResult(from Origin) int64
 	// Failed records an error that affects only a part of a request, such as one watch of a stream.
@@ -49,6 +52,8 @@ func (NoLimits) StartLogin(context.Context, Origin, string, string) (func(bool),
 }
 
 func (NoLimits) AddWatch(context.Context, Client) (func(), error) { return func() {}, nil }
+
+func (NoLimits) AnnounceResult(Origin) func() { return func() {} }
 
 func (NoLimits) ReserveResult(context.Context, Origin, int64, bool) (func(), error) {
 	return func() {}, nil

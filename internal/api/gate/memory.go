@@ -58,6 +58,10 @@ func (m *ResultMemory) Reserve(bytes int64) error {
 	return nil
 }
 
+// Announce counts the call among those that wait for memory, until end is called; see
+// [CallerLimits.AnnounceResult].
+func (m *ResultMemory) Announce() (end func()) { return m.limits.AnnounceResult(m.from) }
+
 // Grow is like Reserve for a result whose size is not known in advance. total is its size so far.
 // A read that must be repeated gets twice as much, so that its attempts cost at most twice its
 // work.

@@ -46,8 +46,8 @@
 //	kept        request, watch, waiter  the budget    when it ends     the rule
 //	elements    768 bytes each          elements      with the reply   it waits, if it has the time
 //	member      writes, long reads      its queues    when it is done  it waits, if it has the time
-//	result      2 x size; gateway: 10x  Results       after the reply  it waits, without a result
 //	large read  one of half the cores   etcd's API    when encoded     it waits, if it has the time
+//	result      2 x size; gateway: 10x  Results       after the reply  it waits, without a result
 //	unread      queued messages         the budget    when it is sent  connections are closed
 //
 // A call "has the time" if it would, at the recent speed of the queue, wait for at most three

@@ -34,7 +34,7 @@ type Pool struct {
 	held map[*Reservation]struct{}
 	// turns contains the waiting calls, in one queue per client address.
 	turns map[uint64]*turn
-	// waiters counts the waiting calls of each connection.
+	// waiters counts the waiting calls of each connection, including the announced ones.
 	waiters map[*Account]int
 }
 

@@ -41,6 +41,11 @@ func (l *Limits) ReserveResult(ctx context.Context, from gate.Origin, bytes int6
 	return l.memoryOf(from).reserve(ctx, bytes, wait, next)
 }
 
+func (l *Limits) AnnounceResult(from gate.Origin) (end func()) {
+	_, leave := l.Results.joinQueue(l.open.get(from.Conn))
+	return leave
+}
+
 func (l *Limits) LargestResult(from gate.Origin) int64 {
 	return cmp.Or(l.Results.largest.Load(), l.Results.max, math.MaxInt64) / l.memoryOf(from).copies()
 }

@@ -76,8 +76,12 @@ func (p *Pool) slowConns(now time.Time) (slow []*Account) {
 	return slow
 }
 
-// delaysOthers reports whether a call of another connection than c waits for memory.
+// delaysOthers reports whether a call of another connection than c waits for memory, or behind a
+// call that does.
 func (p *Pool) delaysOthers(c *Account) bool {
+	if p.Waiting() == 0 {
+		return false
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return len(p.waiters) > 1 || len(p.waiters) == 1 && p.waiters[c] == 0
