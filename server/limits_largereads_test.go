@@ -188,3 +188,25 @@ func TestBurstOfLargeReadsFinishesWhileTheRangeGrows(t *testing.T) {
 		}
 	})
 }
+
+func TestLargeReadIsNotRefusedWhileTheTurnsWaitForMemory(t *testing.T) {
+	virtual.Run(t, func(t *testing.T) {
+		m := &largeResultMember{Node: concordtest.Start(t, 1, concord.MemoryLimit(1<<30)).Node(0)}
+		p := newStoreServer(t, m, m.Node, Config{})
+		defer func() { must(t, p.end()) }()
+		results := p.limits.Results
+		unread := results.TryReserve(nil, results.Size())
+		var readers sync.WaitGroup
+		defer readers.Wait()
+		for range turnsForLargeResults() + 1 {
+			readers.Go(func() { _ = readLargeKey(t.Context(), p) })
+		}
+		time.Sleep(10 * time.Second)
+		time.AfterFunc(time.Second, func() { results.Release(unread) })
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+		if err := readLargeKey(ctx, p); err != nil {
+			t.Error(err)
+		}
+	})
+}

@@ -47,8 +47,15 @@ func (r *rangeReply) reserve(bytes int64) error {
 }
 
 func (r *rangeReply) awaitTurn(ctx context.Context) error {
-	defer r.memory.Announce()() // the reads that have the turns can be waiting for a slow client
-	err := r.turns.Enter(ctx, 1)
+	isMemoryShort, end := r.memory.Announce()
+	defer end()
+	enter := r.turns.Enter
+	if isMemoryShort {
+		// The reads with a turn may be waiting for a slow client. The length of the queue then
+		// predicts nothing, because this wait makes the guard close that client's connection.
+		enter = r.turns.Wait
+	}
+	err := enter(ctx, 1)
 	if errors.Is(err, workqueue.ErrFull) {
 		return kv.ErrOverloaded
 	}

@@ -21,7 +21,8 @@ type CallerLimits interface {
 	ReserveResult(ctx context.Context, from Origin, bytes int64, wait bool) (release func(), err error)
 	// AnnounceResult records, until end is called, that a call waits behind others that need memory
 	// for their results. A client that keeps this memory for too long then loses its connection.
-	AnnounceResult(from Origin) (end func())
+	// isShort reports whether a call waits for this memory now.
+	AnnounceResult(from Origin) (isShort bool, end func())
 	// LargestResult returns the most bytes that ReserveResult accepts now.
 	LargestResult(from Origin) int64
 	// Failed records an error that affects only a part of a request, such as one watch of a stream.
@@ -53,7 +54,7 @@ func (NoLimits) StartLogin(context.Context, Origin, string, string) (func(bool),
 
 func (NoLimits) AddWatch(context.Context, Client) (func(), error) { return func() {}, nil }
 
-func (NoLimits) AnnounceResult(Origin) func() { return func() {} }
+func (NoLimits) AnnounceResult(Origin) (bool, func()) { return false, func() {} }
 
 func (NoLimits) ReserveResult(context.Context, Origin, int64, bool) (func(), error) {
 	return func() {}, nil

@@ -60,7 +60,9 @@ func (m *ResultMemory) Reserve(bytes int64) error {
 
 // Announce counts the call among those that wait for memory, until end is called; see
 // [CallerLimits.AnnounceResult].
-func (m *ResultMemory) Announce() (end func()) { return m.limits.AnnounceResult(m.from) }
+func (m *ResultMemory) Announce() (isShort bool, end func()) {
+	return m.limits.AnnounceResult(m.from)
+}
 
 // Grow is like Reserve for a result whose size is not known in advance. total is its size so far.
 // A read that must be repeated gets twice as much, so that its attempts cost at most twice its

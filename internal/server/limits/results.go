@@ -41,9 +41,9 @@ func (l *Limits) ReserveResult(ctx context.Context, from gate.Origin, bytes int6
 	return l.memoryOf(from).reserve(ctx, bytes, wait, next)
 }
 
-func (l *Limits) AnnounceResult(from gate.Origin) (end func()) {
+func (l *Limits) AnnounceResult(from gate.Origin) (isShort bool, end func()) {
 	_, leave := l.Results.joinQueue(l.open.get(from.Conn))
-	return leave
+	return l.Results.Waiting() > 0, leave
 }
 
 func (l *Limits) LargestResult(from gate.Origin) int64 {
