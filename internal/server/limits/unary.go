@@ -43,8 +43,11 @@ func KindOf(service, method string) CallKind {
 // size, or nil. It counts nothing. This refusal is much cheaper, which leaves the CPU to the
 // admitted calls if a client repeats its calls without a pause.
 func (c *Account) CheckKeyCall(ctx context.Context) error {
-	mayBeAdmitted := c.mayExceedShare(false) || c.fits(CallMemory) && !c.keyCalls.Refuses(ctx)
-	if mayBeAdmitted {
+	if c.mayExceedShare(false) {
+		return nil
+	}
+	isRefused := !c.fits(CallMemory) || c.keyCalls.Refuses(ctx)
+	if !isRefused {
 		return nil
 	}
 	if owner := c.owner.Load(); owner != nil {
