@@ -88,6 +88,7 @@ type machineState struct {
 	// its host is switched off for good.
 	parked, retired bool
 	destroyed       bool // by a disaster
+	unlisted        bool // seedName lacks its address
 	// refusals counts how often the member has refused to run, that is, exited with an error. It is
 	// reset by a successful start, and when the injected faults end.
 	refusals int

@@ -30,7 +30,8 @@ func (s nameServer) LookupNetIP(ctx context.Context, _, host string) (addrs []ne
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, m := range s.machines {
-		if host == m.name || host == seedName {
+		isSeed := host == seedName && !m.state().unlisted
+		if host == m.name || isSeed {
 			addrs = append(addrs, netip.MustParseAddr(fmt.Sprintf(ipFormat, m.number)))
 		}
 	}

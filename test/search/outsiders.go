@@ -72,7 +72,9 @@ func (a *action) checkCloneIsRefused(clone *machine) {
 // may follow: a member remembers the conflict, and rejects writes if it becomes the only voter.
 func startStrayCluster(a *action) {
 	a.later(func() {
-		stray, err := a.openOutsider(a.addMachineWith(machineState{retired: true}), func(cfg *member.Config) {
+		// If a member found it while it starts, it would rightly join the existing cluster.
+		m := a.addMachineWith(machineState{retired: true, unlisted: true})
+		stray, err := a.openOutsider(m, func(cfg *member.Config) {
 			cfg.Cluster.Size = 1
 			cfg.Cluster.SeedDNS = nil
 		})
@@ -80,6 +82,7 @@ func startStrayCluster(a *action) {
 			a.report.fail("start a stray cluster: %v", err)
 			return
 		}
+		m.update(func(s *machineState) { s.unlisted = false })
 		if err := await(recoveryLimit, a.checkConflictIsReported); err != nil {
 			a.report.fail("%v after the start of a stray cluster: %v", recoveryLimit, err)
 		}
