@@ -76,7 +76,7 @@ func (r *Receiver) wrap(service string, m grpc.StreamDesc, mayHold bool) grpc.St
 	handle, single := m.Handler, !m.ClientStreams
 	isUnary := mayHold || limits.WaitsForOthers(service, m.StreamName)
 	kind := limits.KindOf(service, m.StreamName)
-	isKeyCall := kind == limits.KeyCall && single && isUnary
+	isKeyCall := kind.IsKeyCall() && single && isUnary
 	m.ClientStreams = true
 	m.Handler = func(srv any, stream grpc.ServerStream) (err error) {
 		c := &call{ServerStream: stream, receiver: r, single: single, isUnary: isUnary, kind: kind, sequential: mayHold, mayHold: mayHold}

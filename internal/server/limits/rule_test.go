@@ -462,3 +462,42 @@ func TestTransactionsWaitOnTheirConnectionForTheirElements(t *testing.T) {
 		}
 	})
 }
+
+func TestReadsWaitOnTheirConnectionWhileResultsLackMemory(t *testing.T) {
+	const size, calls, results = 100, 200, 1 << 20
+	for _, test := range []struct {
+		name    string
+		kind    CallKind
+		isShort bool
+		want    int64
+	}{
+		{"reads", ReadCall, true, fairBudget / spareShare / (size + CallMemory + assumedResult)},
+		{"reads with enough memory", ReadCall, false, calls},
+		{"writes", KeyCall, true, calls},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				l := newFairLimits()
+				l.Results = NewPool(results)
+				l.Results.TryReserve(nil, results)
+				if test.isShort {
+					go func() { _, _ = l.Results.Reserve(t.Context(), nil, results) }()
+					synctest.Wait()
+				}
+				c, _ := connect(l, "one")
+				var running atomic.Int64
+				for range calls {
+					go func() {
+						if _, err := c.AdmitCall(t.Context(), test.kind, size, 0); err == nil {
+							running.Add(1)
+						}
+					}()
+				}
+				synctest.Wait()
+				if got := running.Load(); got != test.want {
+					t.Errorf("%d calls run, want %d", got, test.want)
+				}
+			})
+		})
+	}
+}

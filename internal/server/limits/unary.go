@@ -20,6 +20,8 @@ const (
 	// KeyCall reads or writes keys. It can wait behind the other key calls of its connection,
 	// because none of them waits for a later call.
 	KeyCall
+	// ReadCall is a key call whose result can have any size.
+	ReadCall
 	// LoginCall waits like a stream, because etcd's clients log in before each stream.
 	LoginCall
 	// WaitingCall waits for another client; see [WaitsForOthers].
@@ -29,6 +31,8 @@ const (
 // KindOf returns the kind of a gRPC method.
 func KindOf(service, method string) CallKind {
 	switch {
+	case "/"+service+"/"+method == pb.KV_Range_FullMethodName:
+		return ReadCall
 	case service == pb.KV_ServiceDesc.ServiceName, service == extension.KVStream:
 		return KeyCall
 	case "/"+service+"/"+method == pb.Auth_Authenticate_FullMethodName:
@@ -38,6 +42,9 @@ func KindOf(service, method string) CallKind {
 	}
 	return OtherCall
 }
+
+// IsKeyCall reports whether a call of this kind waits for its turn on its connection.
+func (k CallKind) IsKeyCall() bool { return k == KeyCall || k == ReadCall }
 
 // CheckKeyCall returns the status of a new key call that [Account.AdmitCall] would refuse at any
 // size, or nil. It counts nothing. This refusal is much cheaper, which leaves the CPU to the
@@ -63,9 +70,7 @@ func (c *Account) CheckKeyCall(ctx context.Context) error {
 func (c *Account) AdmitCall(ctx context.Context, kind CallKind, size int64, ops int) (release func(), err error) {
 	// A running call also needs the decoded request, and a stack that reaches into the member.
 	running := size + CallMemory
-	// A transaction's turn also covers its elements, although their own pool counts them. Otherwise
-	// it would wait in both queues, and could start so late that its client has given up.
-	turn := running + opsMemory(ops)
+	turn := running + c.laterMemory(kind, ops)
 	isSmall := size <= smallRequest && c.mayExceedShare(kind == WaitingCall)
 	if !isSmall && kind != LoginCall && !c.fits(size+running) {
 		c.limits.limitReached("waiting", c.table.budget.Load())
@@ -78,7 +83,7 @@ func (c *Account) AdmitCall(ctx context.Context, kind CallKind, size int64, ops 
 	// The connection has counted this memory since the headers. It becomes transient only here, or
 	// delayed logins would prolong the overload whose end they wait for.
 	c.table.transient.Add(CallMemory)
-	if kind == KeyCall {
+	if kind.IsKeyCall() {
 		err = c.awaitTurn(ctx, turn)
 	}
 	if err != nil {
@@ -90,11 +95,24 @@ func (c *Account) AdmitCall(ctx context.Context, kind CallKind, size int64, ops 
 	return func() {
 		c.table.transient.Add(-CallMemory)
 		c.addTransient(-size - running)
-		if kind == KeyCall {
+		if kind.IsKeyCall() {
 			c.keyCalls.Leave(turn)
 			c.countKeyCall(-1)
 		}
 	}, nil
+}
+
+// assumedResult stands for the size of a result, which a read learns only in the member.
+const assumedResult = 128 << 10
+
+// laterMemory returns what a call's turn covers although another pool counts it: the elements of a
+// transaction, and the result of a read while others wait for that pool. Otherwise many calls would
+// wait in both queues, and would start so late that their clients have given up.
+func (c *Account) laterMemory(kind CallKind, ops int) int64 {
+	if kind == ReadCall && c.limits.Results.Waiting() > 0 {
+		return assumedResult
+	}
+	return opsMemory(ops)
 }
 
 // awaitTurn waits until a key call may use the memory for running. The connections with key calls
