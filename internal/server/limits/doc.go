@@ -20,7 +20,7 @@
 //     login instead waits for the end of an overload, because a refusal would end etcd's watches.
 //
 // A key call that fits can still wait behind the others of its connection, and counts less while it
-// does. Fewer reads run at once while results wait for memory.
+// does. A busy connection runs fewer reads at once while its results wait for memory.
 //
 // Some memory is in use before the server can refuse it. While memory is scarce, the server reads
 // no more from a gRPC connection until it has freed that memory; see package grpcwire. If the

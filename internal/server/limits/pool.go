@@ -73,6 +73,16 @@ func (p *Pool) Used() int64 { return p.used.Load() }
 // Waiting returns the number of calls that wait for memory.
 func (p *Pool) Waiting() int64 { return p.waiting.Load() }
 
+// delays reports whether a call of the connection c waits for memory.
+func (p *Pool) delays(c *Account) bool {
+	if p.Waiting() == 0 {
+		return false
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.waiters[c] > 0
+}
+
 // Transferred records that the whole request has arrived. After this call, the client can no longer
 // count as too slow in sending it.
 func (r *Reservation) Transferred() { r.uploading.Store(false) }

@@ -463,39 +463,45 @@ func TestTransactionsWaitOnTheirConnectionForTheirElements(t *testing.T) {
 	})
 }
 
-func TestReadsWaitOnTheirConnectionWhileResultsLackMemory(t *testing.T) {
-	const size, calls, results = 100, 200, 1 << 20
+func TestReadsWaitOnTheirConnectionWhileItsResultsLackMemory(t *testing.T) {
+	const size, many, results = 100, 200, 1 << 20
+	const plain, share = size + CallMemory, fairBudget / spareShare
 	for _, test := range []struct {
-		name    string
-		kind    CallKind
-		isShort bool
-		want    int64
+		name     string
+		kind     CallKind
+		waiter   string // whose result waits for memory
+		others   int64  // further connections with key calls
+		calls    int
+		wantRuns int64
 	}{
-		{"reads", ReadCall, true, fairBudget / spareShare / (size + CallMemory + assumedResult)},
-		{"reads with enough memory", ReadCall, false, calls},
-		{"writes", KeyCall, true, calls},
+		{"many reads", ReadCall, "one", 0, many, fewCalls + (share-fewCalls*plain)/(plain+assumedResult)},
+		{"many writes", KeyCall, "one", 0, many, many},
+		{"many reads beside a waiting connection", ReadCall, "other", 0, many, many},
+		{"few reads in a crowd", ReadCall, "one", 50, 4, 4},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				l := newFairLimits()
+				l.open.working.Add(test.others)
 				l.Results = NewPool(results)
 				l.Results.TryReserve(nil, results)
-				if test.isShort {
-					go func() { _, _ = l.Results.Reserve(t.Context(), nil, results) }()
-					synctest.Wait()
+				conns := map[string]*Account{}
+				for _, user := range []string{"one", "other"} {
+					conns[user], _ = connect(l, user)
 				}
-				c, _ := connect(l, "one")
+				go func() { _, _ = l.Results.Reserve(t.Context(), conns[test.waiter], results) }()
 				var running atomic.Int64
-				for range calls {
+				for range test.calls {
+					synctest.Wait()
 					go func() {
-						if _, err := c.AdmitCall(t.Context(), test.kind, size, 0); err == nil {
+						if _, err := conns["one"].AdmitCall(t.Context(), test.kind, size, 0); err == nil {
 							running.Add(1)
 						}
 					}()
 				}
 				synctest.Wait()
-				if got := running.Load(); got != test.want {
-					t.Errorf("%d calls run, want %d", got, test.want)
+				if got := running.Load(); got != test.wantRuns {
+					t.Errorf("%d calls run, want %d", got, test.wantRuns)
 				}
 			})
 		})

@@ -106,10 +106,11 @@ func (c *Account) AdmitCall(ctx context.Context, kind CallKind, size int64, ops 
 const assumedResult = 128 << 10
 
 // laterMemory returns what a call's turn covers although another pool counts it: the elements of a
-// transaction, and the result of a read while others wait for that pool. Otherwise many calls would
-// wait in both queues, and would start so late that their clients have given up.
+// transaction, and the result of a read while earlier ones of a busy connection wait for that pool.
+// Otherwise many calls would wait in both queues, and start when their clients have given up.
 func (c *Account) laterMemory(kind CallKind, ops int) int64 {
-	if kind == ReadCall && c.limits.Results.Waiting() > 0 {
+	isBusy := c.keyCallCount.Load() >= fewCalls
+	if kind == ReadCall && isBusy && c.limits.Results.delays(c) {
 		return assumedResult
 	}
 	return opsMemory(ops)
