@@ -28,12 +28,20 @@ type Queue struct {
 	waiters  list.List // of *waiter
 	// These are the total weights of the waiters, and of all waiters that were ever admitted.
 	waiting, served int64
+	// overloadedSince is the mark from which the queue has predicted its last refusal. It is zero
+	// once the queue has had no call to admit.
+	overloadedSince mark
+}
+
+// A mark is a time, with the value of Queue.served at that time.
+type mark struct {
+	time   time.Time
+	served int64
 }
 
 type waiter struct {
 	weight int64
-	since  time.Time
-	served int64 // the value of Queue.served at that time
+	since  mark
 	// overdue is when the call has used up its time in the queue. It is zero if it has no limit.
 	overdue time.Time
 	result  chan error // receives nil or ErrFull
@@ -97,7 +105,7 @@ func (q *Queue) Wait(ctx context.Context, weight int64) error {
 
 func (q *Queue) wait(ctx context.Context, weight int64, overdue time.Time) error {
 	q.mu.Lock()
-	w := &waiter{weight: weight, since: time.Now(), served: q.served, overdue: overdue, result: make(chan error, 1)}
+	w := &waiter{weight: weight, since: mark{time.Now(), q.served}, overdue: overdue, result: make(chan error, 1)}
 	place := q.waiters.PushBack(w)
 	q.waiting += weight
 	q.admit()
@@ -141,13 +149,8 @@ func (q *Queue) Refuses(ctx context.Context) bool {
 		return false
 	}
 	oldest := q.waiters.Front().Value.(*waiter)
-	waited, left := time.Since(oldest.since), time.Until(deadline)
-	expected := waited
-	// While the queue grows, a new call waits longer than the oldest one has. The progress during
-	// that call's wait shows how much longer, unless the wait was too short to measure it.
-	if progress := q.served - oldest.served; progress > 0 && q.waiting > progress && waited > left/8 {
-		expected = time.Duration(float64(waited) * float64(q.waiting) / float64(progress))
-	}
+	left := time.Until(deadline)
+	expected, from := q.predictWait(oldest.since, left/8)
 	if expected <= q.allowance(left) {
 		return false
 	}
@@ -156,7 +159,26 @@ func (q *Queue) Refuses(ctx context.Context) bool {
 		oldest.result <- ErrFull
 		q.admit()
 	}
+	q.overloadedSince = from
 	return true
+}
+
+// predictWait returns how long a new call would wait, and the mark from which it has measured the
+// progress. A measurement must last longer than shortest. The caller holds q.mu.
+func (q *Queue) predictWait(oldest mark, shortest time.Duration) (expected time.Duration, from mark) {
+	waited := time.Since(oldest.time)
+	from = oldest
+	if waited <= shortest && !q.overloadedSince.time.IsZero() {
+		// Refusals have removed the old calls. Without their measurement, the queue would admit a
+		// wave of calls, only to refuse them later.
+		from = q.overloadedSince
+	}
+	// While the queue grows, a new call waits longer than the oldest one has.
+	measured, progress := time.Since(from.time), q.served-from.served
+	if progress > 0 && q.waiting > progress && measured > shortest {
+		return time.Duration(float64(measured) * float64(q.waiting) / float64(progress)), from
+	}
+	return waited, from
 }
 
 // allowance returns how long a call may wait if it has the time left until its deadline.
@@ -167,6 +189,9 @@ func (q *Queue) remove(place *list.Element) { q.waiting -= q.waiters.Remove(plac
 
 // admit starts waiting calls while they fit. The caller holds q.mu.
 func (q *Queue) admit() {
+	if q.waiters.Len() == 0 {
+		q.overloadedSince = mark{}
+	}
 	for q.waiters.Len() > 0 {
 		first := q.waiters.Front()
 		w := first.Value.(*waiter)

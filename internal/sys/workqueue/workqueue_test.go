@@ -214,3 +214,44 @@ func TestStartedCallIsNeverOverdue(t *testing.T) {
 		}
 	})
 }
+
+// A call that is refused after a wait has cost much more than one that is refused at once.
+func TestLastingOverloadRefusesCallsAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const work, calls, timeout = 20 * time.Millisecond, 20_000, 2 * time.Second
+		q := NewFront(1)
+		var served, refusedLate atomic.Int64
+		call := func() {
+			began := time.Now()
+			ctx, cancel := context.WithTimeout(t.Context(), timeout)
+			defer cancel()
+			switch err := q.Enter(ctx, 1); {
+			case err == nil:
+				time.Sleep(work)
+				q.Leave(1)
+				served.Add(1)
+			case time.Since(began) > 0:
+				refusedLate.Add(1)
+			}
+		}
+		for range calls {
+			go call()
+			time.Sleep(time.Millisecond)
+		}
+		time.Sleep(timeout + work)
+		if least := int64(calls * time.Millisecond / work); served.Load() < least || refusedLate.Load() > calls/20 {
+			t.Errorf("of %d calls, %d were served, and %d refused after a wait", calls, served.Load(), refusedLate.Load())
+		}
+
+		time.Sleep(time.Hour) // the queue must not take this pause for slow progress
+		served.Store(0)
+		const burst = 90
+		for range burst {
+			go call()
+		}
+		time.Sleep(timeout)
+		if got := served.Load(); got != burst {
+			t.Errorf("after the overload, %d calls of a burst of %d were served", got, burst)
+		}
+	})
+}
