@@ -30,6 +30,9 @@ const (
 	// sharedTTL is the TTL of the leases on the overloaded connections. Their renewals wait behind
 	// the calls of their own client, in its process and in the socket.
 	sharedTTL = coord.DefaultTTL
+	// maxCallers is what this process can run. With twice as many, it no longer reads its sockets
+	// in time, and the member receives too few calls to be overloaded.
+	maxCallers = 24_000
 )
 
 // TestOverload offers a member three times the calls that it can serve. The clients share the
@@ -109,7 +112,7 @@ func (s *server) overload(c call, collapse float64, concord string) {
 	before := offer(s.t.Context(), clients, c, fewClients, 0, usual)
 	best := max(before.rate, offer(s.t.Context(), clients, c, moreCallers, 0, usual).rate)
 	// Each of these callers sends at least one call per callTimeout.
-	callers := int(3 * best * callTimeout.Seconds())
+	callers := min(int(3*best*callTimeout.Seconds()), maxCallers)
 	stopBystander := s.startBystander()
 	during := offer(s.t.Context(), clients, c, callers, callTimeout, long)
 	stopBystander()
