@@ -29,7 +29,7 @@ type Queue struct {
 	// These are the total weights of the waiters, and of all waiters that were ever admitted.
 	waiting, served int64
 	// overloadedSince is the mark from which the queue has predicted its last refusal. It is zero
-	// once the queue has had no call to admit.
+	// once a call has ended and left nobody waiting.
 	overloadedSince mark
 }
 
@@ -125,7 +125,7 @@ func (q *Queue) wait(ctx context.Context, weight int64, overdue time.Time) error
 	default:
 		q.remove(place)
 	}
-	q.admit()
+	q.afterCall()
 	return ctx.Err()
 }
 
@@ -134,7 +134,15 @@ func (q *Queue) Leave(weight int64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.used -= weight
+	q.afterCall()
+}
+
+// afterCall passes on the place of a call that has ended. The caller holds q.mu.
+func (q *Queue) afterCall() {
 	q.admit()
+	if q.waiters.Len() == 0 {
+		q.overloadedSince = mark{}
+	}
 }
 
 func (q *Queue) fits(weight int64) bool { return q.used == 0 || q.used+weight <= q.capacity }
@@ -189,9 +197,6 @@ func (q *Queue) remove(place *list.Element) { q.waiting -= q.waiters.Remove(plac
 
 // admit starts waiting calls while they fit. The caller holds q.mu.
 func (q *Queue) admit() {
-	if q.waiters.Len() == 0 {
-		q.overloadedSince = mark{}
-	}
 	for q.waiters.Len() > 0 {
 		first := q.waiters.Front()
 		w := first.Value.(*waiter)

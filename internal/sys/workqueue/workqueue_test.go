@@ -225,6 +225,10 @@ func TestLastingOverloadRefusesCallsAtOnce(t *testing.T) {
 			began := time.Now()
 			ctx, cancel := context.WithTimeout(t.Context(), timeout)
 			defer cancel()
+			if q.Refuses(ctx) {
+				return
+			}
+			q.Resize(1) // as a connection does for each call
 			switch err := q.Enter(ctx, 1); {
 			case err == nil:
 				time.Sleep(work)
@@ -252,6 +256,25 @@ func TestLastingOverloadRefusesCallsAtOnce(t *testing.T) {
 		time.Sleep(timeout)
 		if got := served.Load(); got != burst {
 			t.Errorf("after the overload, %d calls of a burst of %d were served", got, burst)
+		}
+	})
+}
+
+func TestPastStallRefusesNoBurst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := New(1)
+		q.TryEnter(1)
+		patient := startBurst(t, t.Context(), q, 1)
+		time.Sleep(4 * time.Second)
+		if err := enterWithin(t, q, time.Second); !errors.Is(err, ErrFull) {
+			t.Fatalf("during the stall, a call got %v, want ErrFull", err)
+		}
+		q.Leave(1)
+		if err := <-patient; err != nil {
+			t.Fatal(err)
+		}
+		if burst := startBurst(t, t.Context(), q, 50); len(burst) > 0 {
+			t.Errorf("%d calls of the burst were refused", len(burst))
 		}
 	})
 }
