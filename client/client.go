@@ -61,8 +61,8 @@ type Config struct {
 	// Timeout is the time limit of a call with all its retries, if the context of the
 	// call has no deadline; default 10 s. It does not apply to watches.
 	Timeout time.Duration
-	// DialTimeout is the time limit of one attempt to connect. By default, a member has 2 s to
-	// accept the connection, and 10 s to complete the handshake.
+	// DialTimeout is the time limit of one attempt to connect, including its handshakes. By default,
+	// an attempt may take 10 s, but the first call of a client tries the next endpoint after 2 s.
 	DialTimeout time.Duration
 	// ConnectTimeout is the time limit of a call while no endpoint accepts a connection. The
 	// default is the value of Timeout. The client tries each endpoint at least once.

@@ -40,7 +40,8 @@ func (c *Client) Status(ctx context.Context, endpoint string) (kv.Status, error)
 func (c *Client) status(ctx context.Context, e *endpoint) (kv.Status, error) {
 	req := new(pb.StatusRequest)
 	extension.Set(req, &extension.Request{Wanted: true})
-	r, _, err := callEndpoint(ctx, e, unary(pb.NewMaintenanceClient, pb.MaintenanceClient.Status, req))
+	const isImpatient = true // no other endpoint can take over, and the caller wants to know of an outage
+	r, _, err := callWhenConnected(ctx, c, e, isImpatient, unary(pb.NewMaintenanceClient, pb.MaintenanceClient.Status, req))
 	if err != nil {
 		return kv.Status{}, err
 	}

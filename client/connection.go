@@ -37,8 +37,9 @@ type connection struct {
 	*grpc.ClientConn
 	session *session
 	running sync.WaitGroup
-	// socketOpened is when the last attempt to connect has begun its handshake, or nil.
-	socketOpened atomic.Pointer[time.Time]
+	// attemptBegan is the start of the last attempt to connect, or nil if it has got no socket.
+	attemptBegan atomic.Pointer[time.Time]
+	hasSocket    atomic.Bool // the last attempt has completed the handshake of TCP
 
 	// stream is the gRPC stream on which new calls are sent, several in one message. It is nil
 	// while calls are rare, and each call is then sent as a unary call.

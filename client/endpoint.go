@@ -108,10 +108,12 @@ func newEndpoint(address string, cfg *Config, session *session) (*endpoint, erro
 			grpc.WithTransportCredentials(security),
 			grpc.WithPerRPCCredentials(e.author),
 			grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
-				c.socketOpened.Store(nil)
-				socket, err := e.connect(ctx, cfg.DialTimeout)
-				if err == nil {
-					c.socketOpened.Store(new(time.Now()))
+				c.attemptBegan.Store(new(time.Now()))
+				c.hasSocket.Store(false)
+				socket, err := e.connect(ctx, cfg.handshakeTimeout)
+				c.hasSocket.Store(err == nil)
+				if err != nil {
+					c.attemptBegan.Store(nil)
 				}
 				return socket, err
 			}),
@@ -254,7 +256,7 @@ func (e *endpoint) notSent(err error) error {
 }
 
 func (e *endpoint) isInHandshake() bool {
-	return e.isConnecting() && e.conn.Load().socketOpened.Load() != nil
+	return e.isConnecting() && e.conn.Load().hasSocket.Load()
 }
 
 // connect opens a network connection to e, and records the result in e.dialError. If the address of

@@ -164,7 +164,12 @@ type httpEndpoint struct {
 }
 
 func (e *endpoint) newHTTPEndpoint(cfg *Config, secure bool) httpEndpoint {
-	dial := func(ctx context.Context, _, _ string) (net.Conn, error) { return e.connect(ctx, cfg.DialTimeout) }
+	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
+		if isImpatient := ctx.Value(slowHandshakeKey{}) != nil; isImpatient {
+			return e.connect(ctx, cfg.DialTimeout)
+		}
+		return e.connect(ctx, cfg.handshakeTimeout)
+	}
 	transport := &http.Transport{DialContext: dial}
 	transport.DialTLSContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
 		raw, err := dial(ctx, network, addr)

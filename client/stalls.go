@@ -68,11 +68,11 @@ func (c *Client) probe(ctx context.Context, e *endpoint, pay func() bool) {
 	}
 }
 
-// handshakeTime returns for how long the connection has had a socket without being ready, or 0.
+// handshakeTime returns for how long the handshakes of TCP, TLS and HTTP/2 have been running, or 0.
 // The state alone does not show this: after one failed attempt, gRPC reports a failure until a
 // later one succeeds.
 func (c *connection) handshakeTime() time.Duration {
-	began := c.socketOpened.Load()
+	began := c.attemptBegan.Load()
 	state := c.GetState()
 	isAttempting := state == connectivity.Connecting || state == connectivity.TransientFailure
 	if began == nil || !isAttempting {

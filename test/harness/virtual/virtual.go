@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/concord-kv/concord/internal/cluster/memnet"
 	"github.com/concord-kv/concord/internal/sys/dialhook"
@@ -23,6 +24,7 @@ import (
 type network struct {
 	*memnet.Network
 	usedPorts atomic.Int64
+	dialDelay atomic.Pointer[func(addr string) time.Duration]
 }
 
 // current is nil unless Run is running a test.
@@ -33,6 +35,20 @@ func (n *network) newAddr() string {
 	return fmt.Sprintf("127.0.0.1:%d", firstPort+n.usedPorts.Add(1))
 }
 
+func (n *network) dial(ctx context.Context, addr string) (net.Conn, error) {
+	if delay := n.dialDelay.Load(); delay != nil {
+		select {
+		case <-time.After((*delay)(addr)):
+		case <-ctx.Done():
+		}
+	}
+	return n.Dial(ctx, n.newAddr(), addr)
+}
+
+// DelayDials lets the handshake of TCP take the time that delay returns for each new connection. It
+// works only within [Run].
+func DelayDials(delay func(addr string) time.Duration) { current.Load().dialDelay.Store(&delay) }
+
 // Run runs test in a bubble of testing/synctest. Meanwhile, all Concord clients of the process use
 // the network in memory, so t must not be a parallel test. Start members with package concordtest,
 // because concord.Open would use the real clock.
@@ -42,9 +58,7 @@ func Run(t *testing.T, test func(*testing.T)) {
 	synctest.Test(t, func(t *testing.T) {
 		n := &network{Network: memnet.New()}
 		current.Store(n)
-		restore := dialhook.Replace(func(ctx context.Context, addr string) (net.Conn, error) {
-			return n.Dial(ctx, n.newAddr(), addr)
-		})
+		restore := dialhook.Replace(n.dial)
 		t.Cleanup(func() {
 			restore()
 			current.Store(nil)

@@ -1,0 +1,88 @@
+package client_test
+
+import (
+	"errors"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/virtual"
+)
+
+// delayDials delays the new connections to the members, and counts them.
+func delayDials(members []*busyMember, delay func(number int64) time.Duration) *atomic.Int64 {
+	dials := new(atomic.Int64)
+	virtual.DelayDials(func(addr string) time.Duration {
+		if !slices.ContainsFunc(members, func(m *busyMember) bool { return m.address() == addr }) {
+			return 0
+		}
+		return delay(dials.Add(1))
+	})
+	return dials
+}
+
+// dropConnections closes the connections of a member that keeps running.
+func dropConnections(m *busyMember) {
+	m.kill()
+	m.start()
+	time.Sleep(time.Millisecond)
+}
+
+func reportOnce(t *testing.T, c *client.Client, _ kv.LeaseID) error {
+	return c.ReportReader(t.Context(), kv.ConfigReader{ID: "a", Name: "web", Prefixes: []string{"app/"}})
+}
+
+// A member with a full backlog accepts connections late, and a busy client notices them late.
+func TestSlowHandshakeOfTCPMayFinish(t *testing.T) {
+	calls := map[string]func(*testing.T, *client.Client, kv.LeaseID) error{
+		"renewal": renewLikeLock, "read": readOnce, "report": reportOnce,
+	}
+	for name, call := range calls {
+		virtual.Subtest(t, name, func(t *testing.T) {
+			members, c, lease := connectToBusyMembers(t, 3)
+			dials := delayDials(members, func(int64) time.Duration { return 3 * time.Second })
+			dropConnections(members[0])
+			if err := call(t, c, lease); err != nil {
+				t.Error(err)
+			}
+			const onePerMemberAndHTTP = 3 + 1
+			if n := dials.Load(); n > onePerMemberAndHTTP {
+				t.Errorf("the client has begun %d connections, want at most %d", n, onePerMemberAndHTTP)
+			}
+		})
+	}
+}
+
+func TestLostHandshakeOfTCPAtOnlyEndpoint(t *testing.T) {
+	virtual.Run(t, testLostHandshakeOfTCPAtOnlyEndpoint)
+}
+
+func testLostHandshakeOfTCPAtOnlyEndpoint(t *testing.T) {
+	members, c, lease := connectToBusyMembers(t, 1)
+	delayDials(members, func(number int64) time.Duration {
+		if number == 1 {
+			return time.Hour
+		}
+		return 0
+	})
+	dropConnections(members[0])
+	began := time.Now()
+	if err := renewLikeLock(t, c, lease); err != nil || time.Since(began) > 2100*time.Millisecond {
+		t.Errorf("the renewal has taken %v, with the error %v", time.Since(began), err)
+	}
+}
+
+func TestStatusOfUnreachableMember(t *testing.T) { virtual.Run(t, testStatusOfUnreachableMember) }
+
+func testStatusOfUnreachableMember(t *testing.T) {
+	members, c, _ := connectToBusyMembers(t, 2)
+	delayDials(members, func(int64) time.Duration { return time.Hour })
+	began := time.Now()
+	_, err := c.Status(t.Context(), members[1].address())
+	if !errors.Is(err, client.ErrUnreachable) || time.Since(began) > 2100*time.Millisecond {
+		t.Errorf("got the error %v after %v, want ErrUnreachable after 2 s", err, time.Since(began))
+	}
+}
