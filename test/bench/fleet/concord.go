@@ -19,7 +19,7 @@ import (
 	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
-// concordStore runs Concord with its default limits.
+// concordStore runs Concord with the limits of a standard installation.
 type concordStore struct {
 	members *members
 	access  access // of all machines
@@ -34,6 +34,7 @@ func (s *concordStore) start(ctx context.Context, c *members) error {
 	for _, m := range c.Members {
 		m.Args = append(m.Args, "--env", "prod", "--dns-addr", "off", "--secret-file", keyFile("secret"),
 			"--root-token-file", keyFile("root.token"), "--tls-cert", keyFile("server.pem"), "--tls-key", keyFile("server.key"))
+		m.Args = append(m.Args, "--move-clients-within", "60s") // as in the systemd unit and the chart
 		m.Args = append(m.Args, strings.Fields(c.settings.memberFlags)...)
 		if c.settings.memoryLimit != "" {
 			m.Args = append(m.Args, "--memory-limit", c.settings.memoryLimit)

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -81,20 +82,27 @@ func (f *fleet) follow(ctx context.Context, interval time.Duration) error {
 	})
 }
 
-// runTask runs a task in the background. The task has failed if it returns before ctx ends.
+// runTask runs a task in the background. The task has failed if it returns before ctx ends. It then
+// starts again, as a real machine would, so that a recovery includes that work.
 func (f *fleet) runTask(ctx context.Context, m *machine, name string, task func() error) {
 	f.tasks.Go(func() {
-		err := task()
-		if ctx.Err() != nil {
-			return
+		for {
+			err := cmp.Or(task(), errors.New("ended without an error"))
+			if ctx.Err() != nil {
+				return
+			}
+			f.addFailure(fmt.Errorf("machine %d: %s: %w", m.number, name, err))
+			if cluster.Pause(ctx, time.Second) != nil {
+				return
+			}
 		}
-		if err == nil {
-			err = errors.New("ended without an error")
-		}
-		f.mu.Lock()
-		defer f.mu.Unlock()
-		f.failures = append(f.failures, fmt.Errorf("machine %d: %s: %w", m.number, name, err))
 	})
+}
+
+func (f *fleet) addFailure(err error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.failures = append(f.failures, err)
 }
 
 // takeFailures returns an error if tasks have failed since the last call.
