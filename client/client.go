@@ -62,7 +62,8 @@ type Config struct {
 	// call has no deadline; default 10 s. It does not apply to watches.
 	Timeout time.Duration
 	// DialTimeout is the time limit of one attempt to connect, including its handshakes. By default,
-	// an attempt may take 10 s, but the first call of a client tries the next endpoint after 2 s.
+	// an attempt may take 10 s, but a call that cannot wait leaves it after 2 s: the first call of a
+	// client, [Client.Status], a call of the HTTP API, and each call if ConnectTimeout is set.
 	DialTimeout time.Duration
 	// ConnectTimeout is the time limit of a call while no endpoint accepts a connection. The
 	// default is the value of Timeout. The client tries each endpoint at least once.
@@ -114,6 +115,8 @@ type Config struct {
 	loaded *profile.Profile
 	// handshakeTimeout is the time limit of an attempt to connect, including its handshake.
 	handshakeTimeout time.Duration
+	// socketTimeout, if not 0, is a shorter limit for the handshake of TCP.
+	socketTimeout time.Duration
 }
 
 func (c Config) withDefaults() Config {

@@ -138,6 +138,12 @@ func (c *connection) observeRead(result []kv.KeyValue) {
 	}
 }
 
+// hasStream reports whether calls share a stream that still works.
+func (c *connection) hasStream() bool {
+	s := c.stream.Load()
+	return s != nil && !s.spent.Load()
+}
+
 // currentStream returns the gRPC stream that many calls share, or nil if the call must be sent as a
 // unary call. It also counts the calls, and opens such a stream in the background once they are
 // frequent.

@@ -86,3 +86,38 @@ func testStatusOfUnreachableMember(t *testing.T) {
 		t.Errorf("got the error %v after %v, want ErrUnreachable after 2 s", err, time.Since(began))
 	}
 }
+
+func TestRequestOfHTTPAPIUsesEarlierHandshake(t *testing.T) {
+	virtual.Run(t, testRequestOfHTTPAPIUsesEarlierHandshake)
+}
+
+func testRequestOfHTTPAPIUsesEarlierHandshake(t *testing.T) {
+	members, c, _ := connectToBusyMembers(t, 1)
+	delayDials(members, func(int64) time.Duration { return 3 * time.Second })
+	if _, err := c.Readers(t.Context(), "app/"); !errors.Is(err, client.ErrUnreachable) {
+		t.Errorf("first request: got the error %v, want ErrUnreachable", err)
+	}
+	if _, err := c.Readers(t.Context(), "app/"); err != nil {
+		t.Errorf("second request: %v", err)
+	}
+}
+
+func TestBusyClientLeavesAddressThatDropsPackets(t *testing.T) {
+	virtual.Run(t, testBusyClientLeavesAddressThatDropsPackets)
+}
+
+func testBusyClientLeavesAddressThatDropsPackets(t *testing.T) {
+	members, c, lease := connectToBusyMembers(t, 3)
+	for range 40 { // enough for a shared stream
+		if err := readOnce(t, c, lease); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Millisecond)
+	}
+	delayDials(members[:1], func(int64) time.Duration { return time.Hour })
+	dropConnections(members[0])
+	began := time.Now()
+	if err := readOnce(t, c, lease); err != nil || time.Since(began) > 2100*time.Millisecond {
+		t.Errorf("the read has taken %v, with the error %v", time.Since(began), err)
+	}
+}

@@ -110,7 +110,7 @@ func newEndpoint(address string, cfg *Config, session *session) (*endpoint, erro
 			grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
 				c.attemptBegan.Store(new(time.Now()))
 				c.hasSocket.Store(false)
-				socket, err := e.connect(ctx, cfg.handshakeTimeout)
+				socket, err := e.connect(ctx, cfg.socketTimeout)
 				c.hasSocket.Store(err == nil)
 				if err != nil {
 					c.attemptBegan.Store(nil)

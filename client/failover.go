@@ -73,7 +73,7 @@ var errAbandoned = errors.New("another endpoint works")
 // attempt sends a request to one endpoint, and gives up if another endpoint overtakes that one.
 func attempt[R any](ctx context.Context, c *Client, e *endpoint, again retryPolicy, f request[R]) (res R, sent bool, err error) {
 	isImpatient := c.isFirstContact() || c.cfg.ConnectTimeout > 0
-	if len(c.endpoints()) == 1 || e.conn.Load().stream.Load() != nil { // calls that share a stream are too frequent for a timer each
+	if len(c.endpoints()) == 1 || e.conn.Load().hasStream() { // calls that share a stream are too frequent for a timer each
 		return callWhenConnected(ctx, c, e, isImpatient, f)
 	}
 	limited, abandon := context.WithCancelCause(ctx)

@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"net/url"
+	"os"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -165,22 +166,18 @@ type httpEndpoint struct {
 
 func (e *endpoint) newHTTPEndpoint(cfg *Config, secure bool) httpEndpoint {
 	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
-		if isImpatient := ctx.Value(slowHandshakeKey{}) != nil; isImpatient {
-			return e.connect(ctx, cfg.DialTimeout)
-		}
+		defer limitHandshake(ctx, cfg.DialTimeout, errNoSocket)()
 		return e.connect(ctx, cfg.handshakeTimeout)
 	}
 	transport := &http.Transport{DialContext: dial}
 	transport.DialTLSContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		ctx, cancel := context.WithTimeout(ctx, cfg.handshakeTimeout)
+		defer cancel()
 		raw, err := dial(ctx, network, addr)
 		if err != nil {
 			return nil, err
 		}
-		if giveUp, ok := ctx.Value(slowHandshakeKey{}).(func()); ok {
-			defer time.AfterFunc(cfg.DialTimeout, giveUp).Stop()
-		}
-		ctx, cancel := context.WithTimeout(ctx, cfg.handshakeTimeout)
-		defer cancel()
+		defer limitHandshake(ctx, cfg.DialTimeout, context.DeadlineExceeded)()
 		conn := tls.Client(raw, tlsFor(e.target, cfg.tls()))
 		if err := conn.HandshakeContext(ctx); err != nil {
 			_ = raw.Close() // it is unused
@@ -205,6 +202,17 @@ func (e *endpoint) newHTTPEndpoint(cfg *Config, secure bool) httpEndpoint {
 // [Config.DialTimeout]. The transport finishes the handshake for a later request.
 type slowHandshakeKey struct{}
 
+var errNoSocket = &net.OpError{Op: "dial", Net: "tcp", Err: os.ErrDeadlineExceeded}
+
+// limitHandshake ends the request of ctx after the limit, unless it may wait or stop is called.
+func limitHandshake(ctx context.Context, limit time.Duration, reason error) (stop func() bool) {
+	return time.AfterFunc(limit, func() {
+		if giveUp, ok := ctx.Value(slowHandshakeKey{}).(func(error)); ok {
+			giveUp(reason)
+		}
+	}).Stop
+}
+
 // callHTTP makes one request. sent reports whether the server may have received it. Only a harmless
 // request waits for a slow handshake, because another endpoint can overtake it.
 func (e *endpoint) callHTTP(ctx context.Context, again retryPolicy, method, path string, body []byte) (text []byte, sent bool, err error) {
@@ -212,9 +220,9 @@ func (e *endpoint) callHTTP(ctx context.Context, again retryPolicy, method, path
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	if again != harmless {
-		ctx = context.WithValue(ctx, slowHandshakeKey{}, func() {
+		ctx = context.WithValue(ctx, slowHandshakeKey{}, func(reason error) {
 			if !connected.Load() {
-				cancel(context.DeadlineExceeded)
+				cancel(reason)
 			}
 		})
 	}

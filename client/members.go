@@ -276,7 +276,10 @@ func (f *memberFinder) connect(ctx context.Context, id identity, address string,
 		}
 		return f.checkIdentity(ctx, id, address, cfg)
 	}
-	if verify(ctx) != nil {
+	// A firewall may drop the packets to this address, and the member may have another.
+	impatient := *cfg
+	impatient.socketTimeout = cfg.DialTimeout
+	if f.checkIdentity(ctx, id, address, &impatient) != nil {
 		return nil
 	}
 	e, err := newEndpoint(address, cfg, f.client.session)
