@@ -58,7 +58,7 @@ func (c *Client) configure(addresses []string) error {
 		if slices.ContainsFunc(c.endpoints(), func(e *endpoint) bool { return e.address == address && !e.obsolete.Load() }) {
 			continue
 		}
-		e, err := newEndpoint(address, &c.cfg, c.session)
+		e, err := c.newEndpoint(address, &c.cfg, c.session)
 		if err != nil {
 			return err
 		}
@@ -165,7 +165,7 @@ func (n *hostName) assign(ips []string) error {
 		if slices.ContainsFunc(own, func(e *endpoint) bool { return *e.ip.Load() == ip }) {
 			continue
 		}
-		e, err := newEndpoint(n.address, &c.cfg, c.session)
+		e, err := c.newEndpoint(n.address, &c.cfg, c.session)
 		if err != nil {
 			return err
 		}

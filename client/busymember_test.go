@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/server"
 	"github.com/concord-kv/concord/test/harness/virtual"
 )
@@ -30,7 +31,8 @@ type busyMember struct {
 	busyUntil  time.Time
 	delay      time.Duration
 	isSilent   bool
-	work       int // in requests
+	failAfter  time.Duration // see failHandshakesAfter
+	work       int           // in requests
 }
 
 func startBusyMember(t *testing.T, node *concord.Node, cost time.Duration) *busyMember {
@@ -87,6 +89,9 @@ func (m *busyMember) pause(d time.Duration) { m.change(func() { m.busyUntil = ti
 // slowDown delays each handshake and request, without a queue.
 func (m *busyMember) slowDown(d time.Duration) { m.change(func() { m.delay = d }) }
 
+// failHandshakesAfter leaves new connections without a response, and closes them after d. 0 ends that.
+func (m *busyMember) failHandshakesAfter(d time.Duration) { m.change(func() { m.failAfter = d }) }
+
 // silence drops all data in both directions from now on, and keeps the connections open.
 func (m *busyMember) silence() { m.change(func() { m.isSilent = true }) }
 
@@ -111,9 +116,11 @@ func (m *busyMember) enqueue(work int) (done time.Time) {
 func (m *busyMember) serve(conn net.Conn) {
 	defer conn.Close()
 	var backend string
-	m.change(func() { backend, m.conns[conn] = m.backend, true })
+	var failAfter time.Duration
+	m.change(func() { backend, failAfter, m.conns[conn] = m.backend, m.failAfter, true })
 	defer m.change(func() { delete(m.conns, conn) })
-	if backend == "" {
+	if backend == "" || failAfter > 0 {
+		retry.Sleep(m.t.Context(), failAfter)
 		return
 	}
 	upstream, err := virtual.Dial(m.t.Context(), backend)

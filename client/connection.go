@@ -37,9 +37,7 @@ type connection struct {
 	*grpc.ClientConn
 	session *session
 	running sync.WaitGroup
-	// attemptBegan is the start of the last attempt to connect, or nil if it has got no socket.
-	attemptBegan atomic.Pointer[time.Time]
-	hasSocket    atomic.Bool // the last attempt has completed the handshake of TCP
+	attempt atomic.Pointer[dialAttempt] // the last one, or nil
 
 	// stream is the gRPC stream on which new calls are sent, several in one message. It is nil
 	// while calls are rare, and each call is then sent as a unary call.

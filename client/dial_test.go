@@ -2,6 +2,7 @@ package client_test
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -119,5 +120,55 @@ func testBusyClientLeavesAddressThatDropsPackets(t *testing.T) {
 	began := time.Now()
 	if err := readOnce(t, c, lease); err != nil || time.Since(began) > 2100*time.Millisecond {
 		t.Errorf("the read has taken %v, with the error %v", time.Since(began), err)
+	}
+}
+
+// A member closes a connection whose handshake has taken 5 s.
+func TestRepeatedHandshakesCostTokens(t *testing.T) {
+	for _, count := range []int{1, 3} {
+		virtual.Subtest(t, fmt.Sprint(count, " members"), func(t *testing.T) {
+			members, c, lease := connectToBusyMembers(t, count)
+			dials := delayDials(members, func(int64) time.Duration { return 0 })
+			for _, m := range members {
+				m.failHandshakesAfter(5 * time.Second)
+			}
+			dropConnections(members[0])
+			for began := time.Now(); time.Since(began) < 2*time.Minute; {
+				_ = renewLikeLock(t, c, lease) // fails
+			}
+			const tokens = 6 + 24
+			if n := int(dials.Load()); n > count+tokens {
+				t.Errorf("the client has begun %d connections, want at most %d", n, count+tokens)
+			}
+			members[count-1].failHandshakesAfter(0)
+			began := time.Now()
+			for renewLikeLock(t, c, lease) != nil {
+				if time.Since(began) > 25*time.Second {
+					t.Fatal("the client does not connect again")
+				}
+			}
+			t.Logf("connected again after %v", time.Since(began))
+		})
+	}
+}
+
+func TestHandshakeAtLeftMemberMayFinish(t *testing.T) {
+	virtual.Run(t, testHandshakeAtLeftMemberMayFinish)
+}
+
+func testHandshakeAtLeftMemberMayFinish(t *testing.T) {
+	members, c, lease := connectToBusyMembers(t, 2)
+	members[0].kill()
+	if err := readOnce(t, c, lease); err != nil {
+		t.Fatal(err)
+	}
+	members[0].start()
+	members[0].slowDown(4 * time.Second)
+	time.Sleep(5 * time.Second)
+	dials := delayDials(members[:1], func(int64) time.Duration { return 0 })
+	members[0].slowDown(0)
+	members[1].kill()
+	if err := readOnce(t, c, lease); err != nil || dials.Load() > 0 {
+		t.Errorf("the read has needed %d new connections, with the error %v", dials.Load(), err)
 	}
 }

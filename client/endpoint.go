@@ -30,6 +30,7 @@ import (
 // endpoint is the client address of a member, with the connection to it.
 type endpoint struct {
 	// Set by newEndpoint, then read only.
+	client  *Client
 	address string
 	target  string // host:port or unix://path
 	author  authorHeaders
@@ -65,6 +66,11 @@ type endpoint struct {
 	overtaken atomic.Pointer[chan struct{}] // see nextOvertaking
 	openCopy  atomic.Pointer[renewal]       // the renewal whose copy waits here, or nil
 
+	// dialTimedOut is the time at which an attempt to connect has timed out. It is nil if the next
+	// attempt is free or paid. waitingDials counts the attempts that wait for their token.
+	dialTimedOut atomic.Pointer[time.Time]
+	waitingDials atomic.Int64
+
 	// dialError is the error of the last attempt to connect, or nil. notSentReason is
 	// the reason why the last call was not sent, or nil if it was sent.
 	dialError     atomic.Pointer[error]
@@ -87,35 +93,30 @@ const (
 	connWindow   = 16 << 20
 )
 
-func newEndpoint(address string, cfg *Config, session *session) (*endpoint, error) {
+func (c *Client) newEndpoint(address string, cfg *Config, session *session) (*endpoint, error) {
 	target, security, err := parseEndpoint(address, cfg.tls)
 	if err != nil {
 		return nil, err
 	}
-	e := &endpoint{address: address, target: target, session: session, author: authorHeaders(cfg.Author)}
+	e := &endpoint{client: c, address: address, target: target, session: session, author: authorHeaders(cfg.Author)}
 	e.overtaken.Store(new(make(chan struct{})))
 	_, secure := security.(tlsCredentials)
 	e.http = e.newHTTPEndpoint(cfg, secure)
-	security = recordingTransport{TransportCredentials: security, endpoint: e}
 	check := clusterCheck{endpoint: e, want: cfg.ClusterID}
 	if check.want != 0 {
-		security = checkedTransport{TransportCredentials: security}
 		check.checkHTTP(e.http.client.Transport.(*http.Transport), cfg.Timeout)
 	}
 	e.dial = func() (*connection, error) {
-		c := &connection{session: session}
+		conn := &connection{session: session}
+		var transport credentials.TransportCredentials = recordingTransport{TransportCredentials: security, endpoint: e, connection: conn}
+		if check.want != 0 {
+			transport = checkedTransport{TransportCredentials: transport}
+		}
 		opts := []grpc.DialOption{
-			grpc.WithTransportCredentials(security),
+			grpc.WithTransportCredentials(transport),
 			grpc.WithPerRPCCredentials(e.author),
 			grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
-				c.attemptBegan.Store(new(time.Now()))
-				c.hasSocket.Store(false)
-				socket, err := e.connect(ctx, cfg.socketTimeout)
-				c.hasSocket.Store(err == nil)
-				if err != nil {
-					c.attemptBegan.Store(nil)
-				}
-				return socket, err
+				return conn.openSocket(ctx, e, cfg.socketTimeout)
 			}),
 			grpc.WithNoProxy(),
 			grpc.WithDisableServiceConfig(),
@@ -138,12 +139,12 @@ func newEndpoint(address string, cfg *Config, session *session) (*endpoint, erro
 		}
 		// Escape %, because gRPC parses the target as a URL, and an IPv6 address with a zone
 		// contains this character.
-		conn, err := grpc.NewClient("passthrough:///"+strings.ReplaceAll(target, "%", "%25"), opts...)
+		client, err := grpc.NewClient("passthrough:///"+strings.ReplaceAll(target, "%", "%25"), opts...)
 		if err != nil {
 			return nil, err
 		}
-		c.ClientConn = conn
-		return c, nil
+		conn.ClientConn = client
+		return conn, nil
 	}
 	conn, err := e.dial()
 	if err != nil {
@@ -256,7 +257,8 @@ func (e *endpoint) notSent(err error) error {
 }
 
 func (e *endpoint) isInHandshake() bool {
-	return e.isConnecting() && e.conn.Load().hasSocket.Load()
+	a := e.conn.Load().runningAttempt()
+	return e.isConnecting() && a != nil && a.hasSocket.Load()
 }
 
 // connect opens a network connection to e, and records the result in e.dialError. If the address of

@@ -10,8 +10,6 @@ import (
 	"net/http"
 	"strings"
 
-	"google.golang.org/grpc/credentials"
-
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/kv"
@@ -147,22 +145,3 @@ const (
 	nothingDone = "nothing was done: "
 	noneReached = "no endpoint can be reached; " + nothingDone
 )
-
-// recordingTransport stores the result of each handshake, because gRPC passes on only the text of
-// an error. It also counts the reads of the connection. The dialer cannot do that, because gRPC
-// sets options of the socket only on a plain [net.TCPConn].
-type recordingTransport struct {
-	credentials.TransportCredentials
-	endpoint *endpoint
-}
-
-func (t recordingTransport) ClientHandshake(ctx context.Context, authority string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	conn, info, err := t.TransportCredentials.ClientHandshake(ctx, authority, raw)
-	t.endpoint.handshakeError.Store(&err)
-	if err != nil {
-		return nil, nil, err
-	}
-	return countingConn{Conn: conn, reads: &t.endpoint.reads}, info, nil
-}
-
-func (t recordingTransport) Clone() credentials.TransportCredentials { return t }

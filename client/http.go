@@ -12,7 +12,6 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"net/url"
-	"os"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -165,26 +164,8 @@ type httpEndpoint struct {
 }
 
 func (e *endpoint) newHTTPEndpoint(cfg *Config, secure bool) httpEndpoint {
-	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
-		defer limitHandshake(ctx, cfg.DialTimeout, errNoSocket)()
-		return e.connect(ctx, cfg.handshakeTimeout)
-	}
-	transport := &http.Transport{DialContext: dial}
-	transport.DialTLSContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
-		ctx, cancel := context.WithTimeout(ctx, cfg.handshakeTimeout)
-		defer cancel()
-		raw, err := dial(ctx, network, addr)
-		if err != nil {
-			return nil, err
-		}
-		defer limitHandshake(ctx, cfg.DialTimeout, context.DeadlineExceeded)()
-		conn := tls.Client(raw, tlsFor(e.target, cfg.tls()))
-		if err := conn.HandshakeContext(ctx); err != nil {
-			_ = raw.Close() // it is unused
-			return nil, err
-		}
-		return conn, nil
-	}
+	dial := func(ctx context.Context, _, _ string) (net.Conn, error) { return e.dialHTTP(ctx, cfg, secure) }
+	transport := &http.Transport{DialContext: dial, DialTLSContext: dial}
 	base := "http://" + e.target
 	if secure {
 		base = "https://" + e.target
@@ -198,11 +179,37 @@ func (e *endpoint) newHTTPEndpoint(cfg *Config, secure bool) httpEndpoint {
 	}}
 }
 
+func (e *endpoint) dialHTTP(ctx context.Context, cfg *Config, secure bool) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, cfg.handshakeTimeout)
+	defer cancel()
+	stopLimit := limitHandshake(ctx, cfg.DialTimeout, errNoSocket)
+	defer stopLimit()
+	attempt, err := e.beginAttempt(ctx)
+	if err != nil {
+		return nil, err
+	}
+	raw, err := e.connect(ctx, 0)
+	if err != nil {
+		attempt.fail()
+		return nil, err
+	}
+	if !secure {
+		return raw, nil
+	}
+	stopLimit()
+	defer limitHandshake(ctx, cfg.DialTimeout, context.DeadlineExceeded)()
+	conn := tls.Client(raw, tlsFor(e.target, cfg.tls()))
+	if err := conn.HandshakeContext(ctx); err != nil {
+		attempt.fail()
+		_ = raw.Close() // it is unused
+		return nil, err
+	}
+	return conn, nil
+}
+
 // slowHandshakeKey is the context key of a function that ends a request whose handshake exceeds
 // [Config.DialTimeout]. The transport finishes the handshake for a later request.
 type slowHandshakeKey struct{}
-
-var errNoSocket = &net.OpError{Op: "dial", Net: "tcp", Err: os.ErrDeadlineExceeded}
 
 // limitHandshake ends the request of ctx after the limit, unless it may wait or stop is called.
 func limitHandshake(ctx context.Context, limit time.Duration, reason error) (stop func() bool) {

@@ -282,7 +282,7 @@ func (f *memberFinder) connect(ctx context.Context, id identity, address string,
 	if f.checkIdentity(ctx, id, address, &impatient) != nil {
 		return nil
 	}
-	e, err := newEndpoint(address, cfg, f.client.session)
+	e, err := f.client.newEndpoint(address, cfg, f.client.session)
 	if err != nil {
 		return nil
 	}
@@ -302,7 +302,7 @@ var errOtherMember = kv.Errorf(kv.Unavailable, "the address no longer belongs to
 // checkIdentity returns an error unless the member with the given ID responds at the given address.
 // It sends no token and no password.
 func (f *memberFinder) checkIdentity(ctx context.Context, id identity, address string, cfg *Config) (err error) {
-	e, err := newEndpoint(address, cfg, nil)
+	e, err := f.client.newEndpoint(address, cfg, nil)
 	if err != nil {
 		return err
 	}

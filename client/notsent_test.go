@@ -16,7 +16,7 @@ import (
 
 // A timeout during the last try must not replace the more useful reason of an earlier one.
 func TestNotSentRetainsTheReason(t *testing.T) {
-	e, err := newEndpoint("a:1", new(Config{}.withDefaults()), nil)
+	e, err := new(Client).newEndpoint("a:1", new(Config{}.withDefaults()), nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -2,8 +2,6 @@ package client
 
 import (
 	"context"
-	"net"
-	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc/connectivity"
@@ -26,10 +24,11 @@ func (c *Client) watchStalls(ctx context.Context) {
 			stalled := e.wasWaiting && waiting && e.reads.Load() == e.seenReads
 			ended := e.endedCalls.Load()
 			isUsed := waiting || ended != e.seenEnded
+			dialing := e.conn.Load().runningAttempt()
 			switch {
 			case !isUsed:
 				c.stopDialing(e)
-			case e.conn.Load().handshakeTime() > c.cfg.Stall:
+			case dialing != nil && time.Since(dialing.began) > c.cfg.Stall:
 				c.raceHandshake(ctx, e)
 			case stalled:
 				c.probe(ctx, e, c.budget.take)
@@ -68,29 +67,13 @@ func (c *Client) probe(ctx context.Context, e *endpoint, pay func() bool) {
 	}
 }
 
-// handshakeTime returns for how long the handshakes of TCP, TLS and HTTP/2 have been running, or 0.
-// The state alone does not show this: after one failed attempt, gRPC reports a failure until a
-// later one succeeds.
-func (c *connection) handshakeTime() time.Duration {
-	began := c.attemptBegan.Load()
-	state := c.GetState()
-	isAttempting := state == connectivity.Connecting || state == connectivity.TransientFailure
-	if began == nil || !isAttempting {
-		return 0
-	}
-	return time.Since(*began)
-}
-
 // raceHandshake opens a second connection if e is the only endpoint, and uses it if it is ready
 // first. No other endpoint can overtake e, which may be a proxy that has chosen a paused member.
 func (c *Client) raceHandshake(ctx context.Context, e *endpoint) {
-	take := c.budget.take
-	if c.isRenewing() {
-		take = c.budget.takeForRenewal
-	}
-	if len(c.endpoints()) > 1 || !take() {
+	if len(c.endpoints()) > 1 || !c.takeForConnection() {
 		return
 	}
+	e.dialTimedOut.Store(nil) // paid
 	conn := e.conn.Load()
 	second, err := e.dial()
 	if err != nil {
@@ -102,31 +85,6 @@ func (c *Client) raceHandshake(ctx context.Context, e *endpoint) {
 		e.replace(conn, second)
 	} else {
 		_ = second.Close() // it is unused
-	}
-}
-
-// countingConn counts the reads that have delivered data.
-type countingConn struct {
-	net.Conn
-	reads *atomic.Uint64
-}
-
-func (c countingConn) Read(p []byte) (int, error) {
-	n, err := c.Conn.Read(p)
-	if n > 0 {
-		c.reads.Add(1)
-	}
-	return n, err
-}
-
-// stopDialing ends gRPC's attempts to connect to an endpoint that the client has left. All former
-// clients of a member would otherwise greet its return with handshakes that they do not need. A
-// learned endpoint stays ready, because the check of its identity needs a quorum.
-func (c *Client) stopDialing(e *endpoint) {
-	conn := e.conn.Load()
-	isLeft := e != c.current.Load() && !e.isLearned()
-	if isLeft && conn.GetState() == connectivity.TransientFailure {
-		e.reconnect(conn) // the new connection is idle until its first call
 	}
 }
 
