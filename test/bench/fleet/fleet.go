@@ -67,7 +67,13 @@ func (f *fleet) start(ctx context.Context, s store, interval time.Duration) erro
 			return m.agent.followConfig(ctx, func(version int) { m.version.Store(int64(version)) })
 		})
 		f.runTask(ctx, m, "wait for a lock or hold it", func() error { return m.agent.holdLock(ctx, f.plan.lock(m.number)) })
-		return m.register(ctx, f.plan.instance(m.number, 1))
+		return cluster.Retry(ctx, timeout, func(ctx context.Context) error {
+			err := m.register(ctx, f.plan.instance(m.number, 1))
+			if err != nil {
+				f.addFailure(fmt.Errorf("machine %d: register: %w", m.number, err))
+			}
+			return err
+		})
 	})
 }
 
