@@ -19,6 +19,7 @@ from support import LONG, Relay
 import concord
 from concord._budget import Budget
 from concord._connection import Connection
+from concord._errors import unavailable
 from concord._resumption import Resumption
 from concord._settings import Options, resolve
 from concord._stream import Stream
@@ -206,6 +207,19 @@ class Slowness(Cluster):
             await asyncio.wait([call])
         self.assertEqual(len(self.a.writers), 1)
         self.a.hangs = False
+        await self.renew()
+
+    async def test_handshake_after_a_late_failure_costs_a_token(self) -> None:
+        async def fail_late(*_: object) -> Connection:
+            await asyncio.sleep(1.1)
+            raise unavailable("the connection was closed")
+
+        self.transport = self.connect(self.a)
+        self.take_tokens()
+        with mock.patch.object(Connection, "open", side_effect=fail_late) as handshakes:
+            with self.assertRaises(concord.UnavailableError):
+                await self.transport.send(READ, timeout=2, patience=LONG)
+            self.assertEqual(handshakes.call_count, 1)
         await self.renew()
 
     async def test_report_after_a_timeout_costs_a_token(self) -> None:

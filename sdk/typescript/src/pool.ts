@@ -4,7 +4,7 @@
 import { Agent } from 'node:http';
 import type { Socket } from 'node:net';
 import { lingerMs, type Attempt } from './attempt.js';
-import type { Budget } from './budget.js';
+import { promptMs, type Budget } from './budget.js';
 import { NoResponseError, toError, unavailable } from './errors.js';
 import { Refusals } from './refusals.js';
 import { aborted } from './signals.js';
@@ -125,9 +125,12 @@ export class Pool {
 
   #start(socket: Socket): Connection {
     const connection = new Connection(socket);
+    const began = performance.now();
     void connection.handshake.then((error) => {
-      if (error instanceof NoResponseError) this.recordGivenUp();
-      else if (error) this.forgive();
+      if (!error) return;
+      // A member whose own limit for the handshake has passed simply closes the connection.
+      if (error instanceof NoResponseError || performance.now() - began > promptMs) this.recordGivenUp();
+      else this.forgive();
     });
     return connection;
   }

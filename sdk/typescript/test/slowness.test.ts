@@ -3,14 +3,17 @@
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { Socket } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test, type TestContext } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
+import { Attempt } from '../src/attempt.js';
 import { Budget } from '../src/budget.js';
 import { NoResponseError, unavailable } from '../src/errors.js';
 import { Client } from '../src/index.js';
+import type { Endpoint } from '../src/members.js';
 import { Pool } from '../src/pool.js';
 import { Reporter } from '../src/report.js';
 import { Resumption } from '../src/resumption.js';
@@ -178,6 +181,21 @@ test('a handshake outlives its call', async (t) => {
   relay.delayMs = 0;
   await transport.send(request, { patienceMs: longMs });
   assert.equal(relay.connections, 1);
+});
+
+test('a handshake after a late failure costs a token', async (t) => {
+  const take = t.mock.method(Budget.prototype, 'take');
+  const [pool, budget] = [new Pool(), new Budget()];
+  const failAfter = (delayMs: number) => () => {
+    const socket = new Socket();
+    setTimeout(() => socket.destroy(), delayMs);
+    return socket;
+  };
+  const tokensAfter = async (delayMs: number) => {
+    await assert.rejects(pool.take(new Attempt({} as Endpoint), budget, failAfter(delayMs)));
+    return take.mock.callCount();
+  };
+  assert.deepEqual([await tokensAfter(1100), await tokensAfter(0)], [0, 1]);
 });
 
 test('the replacement of a connection costs a token', async (t) => {

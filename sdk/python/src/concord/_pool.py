@@ -8,7 +8,7 @@ from typing import NamedTuple
 from weakref import WeakSet
 
 from ._attempts import LINGER, Attempt
-from ._budget import Budget
+from ._budget import PROMPT_SECONDS, Budget
 from ._connection import Connection
 from ._errors import ConcordError, NoResponseError, SettingsError, unavailable
 from ._members import Members
@@ -160,13 +160,15 @@ class Pool:
     async def _connect(self, endpoint: Endpoint) -> Connection | ConcordError:
         """Return the error, because no attempt may be left to catch it."""
         tls = self._tls if endpoint.tls else None
+        began = now()
         try:
             connection = await Connection.open(endpoint, tls, self._members.settings.tls_server_name, LINGER)
-        except NoResponseError as error:
-            self._given_up[endpoint] += 1
-            return error
         except ConcordError as error:
-            self.forgive(endpoint)
+            # A member whose own limit for the handshake has passed simply closes the connection.
+            if isinstance(error, NoResponseError) or now() - began > PROMPT_SECONDS:
+                self._given_up[endpoint] += 1
+            else:
+                self.forgive(endpoint)
             return error
         self._connections.add(connection)
         return connection
