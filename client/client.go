@@ -63,10 +63,12 @@ type Config struct {
 	Timeout time.Duration
 	// DialTimeout is the time limit of one attempt to connect, including its handshakes. By default,
 	// an attempt may take 10 s, but a call that cannot wait leaves it after 2 s: the first call of a
-	// client, [Client.Status], a call of the HTTP API, and each call if ConnectTimeout is set.
+	// client, [Client.Status], and a call of the HTTP API. After an attempt has timed out, the next
+	// one can spend half of its time on waiting for the budget; see Stall.
 	DialTimeout time.Duration
 	// ConnectTimeout is the time limit of a call while no endpoint accepts a connection. The
-	// default is the value of Timeout. The client tries each endpoint at least once.
+	// default is the value of Timeout. The client tries each endpoint at least once, and leaves an
+	// attempt after DialTimeout or 2 s. Only renewals and watches wait for its end.
 	ConnectTimeout time.Duration
 	// Stall is the time without any response from an endpoint after which the client checks the
 	// health of the endpoint; default 1 s. If the connection then delivers no data for twice this

@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"net"
 	"os"
 	"slices"
@@ -14,27 +15,44 @@ import (
 	"github.com/concord-kv/concord/internal/keys/retry"
 )
 
-var errNoSocket = &net.OpError{Op: "dial", Net: "tcp", Err: os.ErrDeadlineExceeded}
+var (
+	errNoSocket = &net.OpError{Op: "dial", Net: "tcp", Err: os.ErrDeadlineExceeded}
+	errNoToken  = &net.OpError{Op: "dial", Net: "tcp", Err: errors.New("postponed, because earlier attempts have timed out")}
+)
 
 // dialAttempt is one attempt to connect, with its handshakes of TCP, TLS and HTTP/2.
 type dialAttempt struct {
 	endpoint  *endpoint
 	began     time.Time
 	hasSocket atomic.Bool // the handshake of TCP is complete
-	hasFailed atomic.Bool
+	hasEnded  atomic.Bool
 }
 
-// beginAttempt waits until the client may connect to e.
-func (e *endpoint) beginAttempt(ctx context.Context) (*dialAttempt, error) {
-	if err := e.client.payForRedial(ctx, e); err != nil {
-		return nil, err
+// beginAttempt waits until the client may connect to e. If the last attempt has timed out, that
+// needs a token, and isNeeded must report that a call wants the connection. The wait leaves half of
+// the time to the attempt.
+func (e *endpoint) beginAttempt(ctx context.Context, isNeeded func() bool) (*dialAttempt, error) {
+	c := e.client
+	ctx, cancel := context.WithTimeout(ctx, c.cfg.handshakeTimeout/2)
+	defer cancel()
+	for e.dialTimedOut.Load() != nil && !isNeeded() {
+		if !retry.Sleep(ctx, c.budget.retryPause()) {
+			return nil, errNoToken
+		}
+	}
+	if !c.payForRedial(ctx, e) {
+		return nil, errNoToken
 	}
 	return &dialAttempt{endpoint: e, began: time.Now()}, nil
 }
 
 // openSocket begins the next attempt of a gRPC connection to e.
 func (c *connection) openSocket(ctx context.Context, e *endpoint, timeout time.Duration) (net.Conn, error) {
-	a, err := e.beginAttempt(ctx)
+	// After a failure, gRPC dials by itself, and calls fail at once instead of waiting.
+	ended := e.endedCalls.Load()
+	a, err := e.beginAttempt(ctx, func() bool {
+		return c.GetState() != connectivity.TransientFailure || e.endedCalls.Load() != ended
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -51,7 +69,7 @@ func (c *connection) openSocket(ctx context.Context, e *endpoint, timeout time.D
 // fail ends the attempt. Each late failure counts as a timeout, because a member whose own limit
 // for the handshake has passed simply closes the connection.
 func (a *dialAttempt) fail() {
-	if !a.hasFailed.Swap(true) && time.Since(a.began) > a.endpoint.client.cfg.Stall {
+	if !a.hasEnded.Swap(true) && time.Since(a.began) > a.endpoint.client.cfg.Stall {
 		a.endpoint.dialTimedOut.Store(new(time.Now()))
 	}
 }
@@ -69,32 +87,25 @@ func (c *connection) runningAttempt() *dialAttempt {
 	a := c.attempt.Load()
 	state := c.GetState()
 	isAttempting := state == connectivity.Connecting || state == connectivity.TransientFailure
-	if a == nil || a.hasFailed.Load() || !isAttempting {
+	if a == nil || a.hasEnded.Load() || !isAttempting {
 		return nil
 	}
 	return a
 }
 
-// payForRedial waits for a token if the last attempt to connect to e has timed out. It leaves half
-// of the time of ctx to the attempt.
-func (c *Client) payForRedial(ctx context.Context, e *endpoint) error {
-	if e.dialTimedOut.Load() == nil {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, c.cfg.handshakeTimeout/2)
-	defer cancel()
+// payForRedial waits for a token if the last attempt to connect to e has timed out. It returns
+// false if ctx ends first.
+func (c *Client) payForRedial(ctx context.Context, e *endpoint) bool {
 	e.waitingDials.Add(1)
 	defer e.waitingDials.Add(-1)
-	ended := e.endedCalls.Load()
 	for since := e.dialTimedOut.Load(); since != nil; since = e.dialTimedOut.Load() {
-		isNeeded := !c.dialsInVain(e) || e.endedCalls.Load() != ended
-		if isNeeded && !c.hasOlderDial(*since) && c.takeForConnection() {
+		if !c.hasOlderDial(*since) && c.takeForConnection() {
 			e.dialTimedOut.Store(nil)
 		} else if !retry.Sleep(ctx, c.budget.retryPause()) {
-			return errNoSocket
+			return false
 		}
 	}
-	return nil
+	return true
 }
 
 // hasOlderDial reports whether an endpoint has been waiting for a token since before the given time.
@@ -114,19 +125,14 @@ func (c *Client) takeForConnection() bool {
 	return c.budget.take()
 }
 
-// dialsInVain reports whether gRPC keeps connecting to an endpoint that the client has left. A
-// learned endpoint should be ready, because the check of its identity needs a quorum.
-func (c *Client) dialsInVain(e *endpoint) bool {
-	isLeft := e != c.current.Load() && !e.isLearned()
-	return isLeft && e.conn.Load().GetState() == connectivity.TransientFailure
-}
-
 // stopDialing ends gRPC's attempts to connect to an endpoint that the client has left. All former
 // clients of a member would otherwise greet its return with handshakes that they do not need. A
-// handshake that is under way may finish.
+// handshake that is under way may finish. A learned endpoint stays ready, because the check of its
+// identity needs a quorum.
 func (c *Client) stopDialing(e *endpoint) {
 	conn := e.conn.Load()
-	if c.dialsInVain(e) && conn.runningAttempt() == nil {
+	isLeft := e != c.current.Load() && !e.isLearned()
+	if isLeft && conn.GetState() == connectivity.TransientFailure && conn.runningAttempt() == nil {
 		e.reconnect(conn) // the new connection is idle until its first call
 	}
 }
@@ -144,37 +150,37 @@ func (t recordingTransport) ClientHandshake(ctx context.Context, authority strin
 	conn, info, err := t.TransportCredentials.ClientHandshake(ctx, authority, raw)
 	t.endpoint.handshakeError.Store(&err)
 	attempt := t.connection.attempt.Load()
-	fail := func() { t.connection.failAttempt(attempt) }
 	if err != nil {
-		fail()
+		t.connection.failAttempt(attempt)
 		return nil, nil, err
 	}
-	return &countingConn{Conn: conn, reads: &t.endpoint.reads, fail: fail}, info, nil
+	return &countingConn{Conn: conn, connection: t.connection, attempt: attempt}, info, nil
 }
 
 func (t recordingTransport) Clone() credentials.TransportCredentials { return t }
 
-// countingConn counts the reads that have delivered data. The first of them completes the attempt
-// to connect.
+// countingConn counts the reads that have delivered data. Without one, its attempt has failed.
 type countingConn struct {
 	net.Conn
-	reads   *atomic.Uint64
-	hasRead atomic.Bool
-	fail    func() // ends the attempt
+	connection *connection
+	attempt    *dialAttempt
+	hasRead    atomic.Bool
 }
 
 func (c *countingConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	if n > 0 {
 		c.hasRead.Store(true)
-		c.reads.Add(1)
+		c.attempt.endpoint.reads.Add(1)
 	}
 	return n, err
 }
 
 func (c *countingConn) Close() error {
-	if !c.hasRead.Load() {
-		c.fail()
+	if c.hasRead.Load() {
+		c.attempt.hasEnded.Store(true)
+	} else {
+		c.connection.failAttempt(c.attempt)
 	}
 	return c.Conn.Close()
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/server"
 	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
@@ -170,5 +171,33 @@ func testHandshakeAtLeftMemberMayFinish(t *testing.T) {
 	members[1].kill()
 	if err := readOnce(t, c, lease); err != nil || dials.Load() > 0 {
 		t.Errorf("the read has needed %d new connections, with the error %v", dials.Load(), err)
+	}
+}
+
+func TestClientStopsDialingAddressOfAnotherProgram(t *testing.T) {
+	virtual.Run(t, testClientStopsDialingAddressOfAnotherProgram)
+}
+
+func testClientStopsDialingAddressOfAnotherProgram(t *testing.T) {
+	other := virtual.Listen(t)
+	defer other.Close()
+	var dials atomic.Int64
+	go func() {
+		for conn, err := other.Accept(); err == nil; conn, err = other.Accept() {
+			dials.Add(1)
+			_, _ = conn.Write([]byte("HTTP/1.1 503 Service Unavailable\r\n\r\n"))
+			time.Sleep(time.Millisecond)
+			_ = conn.Close()
+		}
+	}()
+	member, _ := serve(t, storeWith(t), server.Config{})
+	if err := readOnce(t, open(t, client.Config{Endpoints: []string{other.Addr().String(), member}}), 0); err != nil {
+		t.Fatal(err)
+	}
+	time.Sleep(5 * time.Second)
+	dials.Store(0)
+	time.Sleep(time.Minute)
+	if n := dials.Load(); n > 0 {
+		t.Errorf("the client has opened %d further connections", n)
 	}
 }

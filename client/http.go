@@ -184,7 +184,7 @@ func (e *endpoint) dialHTTP(ctx context.Context, cfg *Config, secure bool) (net.
 	defer cancel()
 	stopLimit := limitHandshake(ctx, cfg.DialTimeout, errNoSocket)
 	defer stopLimit()
-	attempt, err := e.beginAttempt(ctx)
+	attempt, err := e.beginAttempt(ctx, func() bool { return true })
 	if err != nil {
 		return nil, err
 	}

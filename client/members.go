@@ -166,7 +166,8 @@ func (f *memberFinder) refresh(ctx context.Context) (complete bool) {
 		known := slices.IndexFunc(all, func(e *endpoint) bool { return isEndpointOf(e, m) })
 		switch {
 		case known >= 0:
-			all[known].conn.Load().Connect() // so that a change of the endpoint needs no new connection
+			all[known].dialTimedOut.Store(nil) // one attempt per refresh is free
+			all[known].conn.Load().Connect()   // so that a change of the endpoint needs no new connection
 		case m.ID != f.originIdentity.member:
 			searches.Go(func() {
 				if !f.learn(ctx, identity{cluster: cluster, member: m.ID}, toAddrs(m.ClientURLs)) {
