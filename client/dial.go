@@ -125,14 +125,17 @@ func (c *Client) takeForConnection() bool {
 	return c.budget.take()
 }
 
-// stopDialing ends gRPC's attempts to connect to an endpoint that the client has left. All former
-// clients of a member would otherwise greet its return with handshakes that they do not need. A
-// handshake that is under way may finish. A learned endpoint stays ready, because the check of its
-// identity needs a quorum.
+// stopDialing ends gRPC's attempts to connect to an unused endpoint, unless one is under way. There
+// are two reasons:
+//   - The client has left the endpoint. All former clients of a member would otherwise greet its
+//     return with handshakes that they do not need. A learned endpoint stays ready, because the
+//     check of its identity needs a quorum.
+//   - The next attempt costs a token. The next call should pay and wait for it, not fail at once.
 func (c *Client) stopDialing(e *endpoint) {
 	conn := e.conn.Load()
 	isLeft := e != c.current.Load() && !e.isLearned()
-	if isLeft && conn.GetState() == connectivity.TransientFailure && conn.runningAttempt() == nil {
+	hasFailed := conn.GetState() == connectivity.TransientFailure && conn.runningAttempt() == nil
+	if hasFailed && (isLeft || e.dialTimedOut.Load() != nil) {
 		e.reconnect(conn) // the new connection is idle until its first call
 	}
 }

@@ -201,3 +201,22 @@ func testClientStopsDialingAddressOfAnotherProgram(t *testing.T) {
 		t.Errorf("the client has opened %d further connections", n)
 	}
 }
+
+func TestFirstCallAfterOutageWaitsForConnection(t *testing.T) {
+	virtual.Run(t, testFirstCallAfterOutageWaitsForConnection)
+}
+
+func testFirstCallAfterOutageWaitsForConnection(t *testing.T) {
+	members, c, _ := connectToBusyMembers(t, 1)
+	members[0].failHandshakesAfter(5 * time.Second)
+	dropConnections(members[0])
+	if _, err := c.Status(t.Context(), ""); err == nil {
+		t.Fatal("the member has responded")
+	}
+	time.Sleep(time.Minute)
+	members[0].failHandshakesAfter(0)
+	time.Sleep(time.Minute)
+	if _, err := c.Status(t.Context(), ""); err != nil {
+		t.Error(err)
+	}
+}
