@@ -128,8 +128,8 @@ func (c *Client) takeForConnection() bool {
 // stopDialing ends gRPC's attempts to connect to an unused endpoint, unless one is under way. There
 // are two reasons:
 //   - The client has left the endpoint. All former clients of a member would otherwise greet its
-//     return with handshakes that they do not need. A learned endpoint stays ready, because the
-//     check of its identity needs a quorum.
+//     return with handshakes that they do not need. A learned endpoint is exempt, because the
+//     check of its identity needs a quorum, and should therefore precede the next failure.
 //   - The next attempt costs a token. The next call should pay and wait for it, not fail at once.
 func (c *Client) stopDialing(e *endpoint) {
 	conn := e.conn.Load()

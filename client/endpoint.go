@@ -244,6 +244,10 @@ func (e *endpoint) notSent(err error) error {
 	case errors.Is(err, kv.ErrTimeout) && e.isInHandshake():
 		why = "no handshake before the timeout"
 		reason = ErrNoHandshake
+	case strings.Contains(why, errNoToken.Error()): // gRPC passes on only the text
+		if before := e.notSentReason.Load(); before != nil {
+			return before
+		}
 	case errors.Is(err, kv.ErrTimeout):
 		if before := e.notSentReason.Load(); before != nil { // a more specific reason from an earlier try
 			return before

@@ -120,6 +120,7 @@ func (r *renewal) startCopy(slow *endpoint) bool {
 		target.openCopy.Store(nil)
 		return false
 	}
+	r.client.stopDialing(target)   // so that the copy waits for its connection
 	target.dialTimedOut.Store(nil) // the token includes a new connection
 	go r.runCopy(slow, target)
 	if target == slow { // behind a TCP proxy, only a new connection reaches another member

@@ -82,6 +82,7 @@ func (c *Client) raceHandshake(ctx context.Context, e *endpoint) {
 	second.outlasts(ctx, c.cfg.DialTimeout)
 	isFaster := second.GetState() == connectivity.Ready && conn.GetState() != connectivity.Ready
 	if isFaster {
+		e.dialTimedOut.Store(nil)
 		e.replace(conn, second)
 	} else {
 		_ = second.Close() // it is unused
