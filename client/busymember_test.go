@@ -89,7 +89,8 @@ func (m *busyMember) pause(d time.Duration) { m.change(func() { m.busyUntil = ti
 // slowDown delays each handshake and request, without a queue.
 func (m *busyMember) slowDown(d time.Duration) { m.change(func() { m.delay = d }) }
 
-// failHandshakesAfter leaves new connections without a response, and closes them after d. 0 ends that.
+// failHandshakesAfter leaves new connections without a response, and closes them after d.
+// With 0, the member serves them again.
 func (m *busyMember) failHandshakesAfter(d time.Duration) { m.change(func() { m.failAfter = d }) }
 
 // silence drops all data in both directions from now on, and keeps the connections open.

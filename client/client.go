@@ -61,10 +61,10 @@ type Config struct {
 	// Timeout is the time limit of a call with all its retries, if the context of the
 	// call has no deadline; default 10 s. It does not apply to watches.
 	Timeout time.Duration
-	// DialTimeout is the time limit of one attempt to connect, including its handshakes. By default,
-	// an attempt may take 10 s, but a call that cannot wait leaves it after 2 s: the first call of a
-	// client, [Client.Status], and a call of the HTTP API. After an attempt has timed out, the next
-	// one can spend half of its time on waiting for the budget; see Stall.
+	// DialTimeout is the time limit of one attempt to connect, including its handshakes. By
+	// default, an attempt may take 10 s, but a call that cannot wait leaves it after 2 s: the first
+	// call of a client, [Client.Status], and a call of the HTTP API. After an attempt has timed
+	// out, the next one can spend half of its time on waiting for the budget; see Stall.
 	DialTimeout time.Duration
 	// ConnectTimeout is the time limit of a call while no endpoint accepts a connection. The
 	// default is the value of Timeout. The client tries each endpoint at least once, and leaves an

@@ -38,6 +38,8 @@ type connection struct {
 	session *session
 	running sync.WaitGroup
 	attempt atomic.Pointer[dialAttempt] // the last one, or nil
+	// isPostponed is true if the last call of the dialer has got no token, and made no attempt.
+	isPostponed atomic.Bool
 
 	// stream is the gRPC stream on which new calls are sent, several in one message. It is nil
 	// while calls are rare, and each call is then sent as a unary call.

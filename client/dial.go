@@ -53,6 +53,7 @@ func (c *connection) openSocket(ctx context.Context, e *endpoint, timeout time.D
 	a, err := e.beginAttempt(ctx, func() bool {
 		return c.GetState() != connectivity.TransientFailure || e.endedCalls.Load() != ended
 	})
+	c.isPostponed.Store(err != nil)
 	if err != nil {
 		return nil, err
 	}
@@ -108,8 +109,8 @@ func (c *Client) payForRedial(ctx context.Context, e *endpoint) bool {
 	return true
 }
 
-// hasOlderDial reports whether an endpoint has been waiting for a token since before the given time.
-// It goes first, or two members that keep failing could hide a third that works.
+// hasOlderDial reports whether an endpoint has been waiting for a token since before the given
+// time. It goes first, or two members that keep failing could hide a third that works.
 func (c *Client) hasOlderDial(than time.Time) bool {
 	return slices.ContainsFunc(c.endpoints(), func(e *endpoint) bool {
 		since := e.dialTimedOut.Load()

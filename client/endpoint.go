@@ -244,7 +244,7 @@ func (e *endpoint) notSent(err error) error {
 	case errors.Is(err, kv.ErrTimeout) && e.isInHandshake():
 		why = "no handshake before the timeout"
 		reason = ErrNoHandshake
-	case strings.Contains(why, errNoToken.Error()): // gRPC passes on only the text
+	case e.conn.Load().isPostponed.Load():
 		if before := e.notSentReason.Load(); before != nil {
 			return before
 		}
