@@ -136,7 +136,8 @@ func (c *Client) stopDialing(e *endpoint) {
 	conn := e.conn.Load()
 	isLeft := e != c.current.Load() && !e.isLearned()
 	hasFailed := conn.GetState() == connectivity.TransientFailure && conn.runningAttempt() == nil
-	if hasFailed && (isLeft || e.dialTimedOut.Load() != nil) {
+	costsToken := e.dialTimedOut.Load() != nil
+	if hasFailed && (isLeft || costsToken) {
 		e.reconnect(conn) // the new connection is idle until its first call
 	}
 }
