@@ -134,7 +134,7 @@ func callEach[R any](ctx context.Context, c *Client, again retryPolicy, try func
 }
 
 func (c *Client) newBackoff() retry.Backoff {
-	return retry.Backoff{First: c.cfg.Backoff, Max: c.cfg.MaxBackoff}
+	return retry.Backoff{First: c.cfg.Backoff, Max: c.cfg.MaxBackoff, Store: c}
 }
 
 // waitForRoom reports whether to retry a refused call at the same endpoint, and sleeps before it

@@ -68,6 +68,9 @@ func (j *jwtLogin) readOnce() (any, error) {
 // login reaches a member that does not support JWTs. All other errors are temporary, so that
 // callers do not mistake an outage for the loss of their access.
 func (s *session) exchange(ctx context.Context, e *endpoint, old *map[string]string, extend bool) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(e.client.ctx, cancel)() // Close ends the wait for a JWT
 	request := wire.JWTLogin{AwaitsJWT: old != nil && s.jwt.kind == "file"}
 	var login wire.ExternalLogin
 	if extend {

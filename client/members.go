@@ -33,8 +33,8 @@ const (
 // first search starts after the first response; LearnedEndpoints waits for the end of this search
 // or of ctx.
 func (c *Client) LearnedEndpoints(ctx context.Context) (addresses []string) {
-	for c.members != nil && !c.members.started.Load() {
-		if !retry.Sleep(ctx, time.Millisecond) {
+	for c.members != nil && !c.members.started.Load() && c.ctx.Err() == nil {
+		if !retry.SleepWhileOpen(ctx, c, time.Millisecond) {
 			break
 		}
 	}

@@ -23,7 +23,7 @@ func (c *Client) Ready(ctx context.Context) error {
 		if c.ctx.Err() != nil || !temporary {
 			return err
 		}
-		if !retry.Sleep(ctx, c.cfg.MaxBackoff) {
+		if !retry.SleepWhileOpen(ctx, c, c.cfg.MaxBackoff) {
 			return errors.Join(ctx.Err(), err)
 		}
 	}
