@@ -220,3 +220,22 @@ func testFirstCallAfterOutageWaitsForConnection(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// During a rolling restart, the other members are busy with the clients of the previous stop.
+func TestEndOfWatchStartsHandshakeForWaitingRenewal(t *testing.T) {
+	virtual.Run(t, func(t *testing.T) {
+		members, c, lease := connectToBusyMembers(t, 2)
+		go func() {
+			for range c.Watch(t.Context(), kv.WatchRequest{Key: []byte("a")}) {
+			}
+		}()
+		time.Sleep(time.Second)
+		for _, m := range members {
+			m.slowDown(2 * time.Second)
+		}
+		time.AfterFunc(100*time.Millisecond, members[0].stopServer)
+		if err := renewLikeLock(t, c, lease); err != nil {
+			t.Error(err)
+		}
+	})
+}
