@@ -2,6 +2,7 @@ package client_test
 
 import (
 	"bytes"
+	"context"
 	"net"
 	"sync"
 	"testing"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/keys/retry"
+	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/server"
 	"github.com/concord-kv/concord/test/harness/virtual"
 )
@@ -24,15 +26,17 @@ type busyMember struct {
 	cost     time.Duration // of one request
 	listener net.Listener
 
-	mu         sync.Mutex
-	backend    string // empty while the member is down
+	server     *server.Server
 	stopServer func()
-	conns      map[net.Conn]bool
-	busyUntil  time.Time
-	delay      time.Duration
-	isSilent   bool
-	failAfter  time.Duration // see failHandshakesAfter
-	work       int           // in requests
+
+	mu        sync.Mutex
+	backend   string // empty while the member is down
+	conns     map[net.Conn]bool
+	busyUntil time.Time
+	delay     time.Duration
+	isSilent  bool
+	failAfter time.Duration // see failHandshakesAfter
+	work      int           // in requests
 }
 
 func startBusyMember(t *testing.T, node *concord.Node, cost time.Duration) *busyMember {
@@ -63,12 +67,21 @@ func (m *busyMember) change(f func()) {
 }
 
 func (m *busyMember) start() {
-	backend, stop := serveCluster(m.t, m.node, m.node, server.Config{Drain: 10 * time.Second})
-	m.change(func() { m.backend, m.stopServer, m.busyUntil = backend, stop, time.Time{} })
+	m.server, m.stopServer = startServer(m.t, m.node, withPeer{Node: m.node}, server.Config{Drain: 10 * time.Second})
+	m.change(func() { m.backend, m.busyUntil = m.server.Addrs()[0].String(), time.Time{} })
 }
 
-// stop is a planned stop, in which the server dismisses its clients.
+// withPeer reports a second member, because the only member of a cluster dismisses no client.
+type withPeer struct{ *concord.Node }
+
+func (c withPeer) Members(ctx context.Context) ([]kv.Member, error) {
+	members, err := c.Node.Members(ctx)
+	return append(members, kv.Member{Name: "peer"}), err
+}
+
+// stop has the steps of a planned stop of "concord serve".
 func (m *busyMember) stop() {
+	m.server.Dismiss(m.t.Context())
 	m.stopServer()
 	m.kill()
 }

@@ -62,6 +62,12 @@ func serve(t testing.TB, store kv.Store, cfg server.Config) (addr string, stop f
 
 func serveCluster(t testing.TB, store kv.Store, cluster kv.Cluster, cfg server.Config) (addr string, stop func()) {
 	t.Helper()
+	s, stop := startServer(t, store, cluster, cfg)
+	return s.Addrs()[0].String(), stop
+}
+
+func startServer(t testing.TB, store kv.Store, cluster kv.Cluster, cfg server.Config) (_ *server.Server, stop func()) {
+	t.Helper()
 	if cfg.Listeners == nil {
 		cfg.Listeners = []net.Listener{virtual.Listen(t)}
 	}
@@ -85,7 +91,7 @@ func serveCluster(t testing.TB, store kv.Store, cluster kv.Cluster, cfg server.C
 		}
 	}
 	t.Cleanup(stop)
-	return s.Addrs()[0].String(), stop
+	return s, stop
 }
 
 func open(t testing.TB, cfg client.Config) *client.Client {
