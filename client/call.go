@@ -97,7 +97,7 @@ func callEach[R any](ctx context.Context, c *Client, again retryPolicy, try func
 			if mayBeExecuted {
 				unknown = err
 			}
-			if isRefusal(ctx, err) { // the call has ended while it waited for room
+			if isRefusal(ctx, err) && c.ctx.Err() == nil { // the call has ended while it waited for room
 				return none, keepUnknownOutcome(err, unknown, again)
 			}
 			if c.ctx.Err() != nil || ctx.Err() != nil {
@@ -127,7 +127,7 @@ func callEach[R any](ctx context.Context, c *Client, again retryPolicy, try func
 		}
 		limit := c.cfg.ConnectTimeout
 		connectTimedOut := !connected && limit > 0 && time.Since(started) >= limit
-		if connectTimedOut || !pause.Wait(ctx) {
+		if connectTimedOut || !c.backOff(ctx, &pause) {
 			return none, c.finalError(ctx, last, unknown)
 		}
 	}
@@ -137,10 +137,15 @@ func (c *Client) newBackoff() retry.Backoff {
 	return retry.Backoff{First: c.cfg.Backoff, Max: c.cfg.MaxBackoff, Store: c}
 }
 
+// backOff pauses before the next attempt. It returns false if ctx ends or the client is closed.
+func (c *Client) backOff(ctx context.Context, pause *retry.Backoff) bool {
+	return pause.Wait(ctx) && c.ctx.Err() == nil
+}
+
 // waitForRoom reports whether to retry a refused call at the same endpoint, and sleeps before it
 // returns true.
 func (c *Client) waitForRoom(ctx context.Context, err error, pause *retry.Backoff) bool {
-	return isRefusal(ctx, err) && c.ctx.Err() == nil && pause.Wait(ctx)
+	return isRefusal(ctx, err) && c.backOff(ctx, pause)
 }
 
 // isRefusal reports whether err is an overload, or a rate limit that the caller waits for with
@@ -159,7 +164,7 @@ func (c *Client) paced(ctx context.Context, f func(context.Context) error) error
 		pause := c.newBackoff()
 		for {
 			err = f(ctx)
-			if !retry.WaitsForRate(ctx, err) || !pause.Wait(ctx) {
+			if !retry.WaitsForRate(ctx, err) || !c.backOff(ctx, &pause) {
 				return none, err
 			}
 		}
@@ -273,10 +278,7 @@ func (c *Client) mayRepeat(ctx context.Context, again retryPolicy) bool {
 			return kind == concordServer
 		}
 		isOutage := errors.Is(err, kv.ErrUnavailable) || retriable(err)
-		if !isOutage || c.ctx.Err() != nil {
-			return false
-		}
-		if !pause.Wait(ctx) {
+		if !isOutage || !c.backOff(ctx, &pause) {
 			return false
 		}
 	}

@@ -60,3 +60,23 @@ func TestCloseEndsPauses(t *testing.T) {
 		})
 	}
 }
+
+func TestCloseEndsWaitOfReportForToken(t *testing.T) {
+	virtual.Run(t, func(t *testing.T) {
+		members, c, _ := connectToBusyMembers(t, 1)
+		members[0].silence()
+		report := func(timeout time.Duration) error {
+			ctx, cancel := context.WithTimeout(t.Context(), timeout)
+			defer cancel()
+			return c.ReportReader(ctx, kv.ConfigReader{})
+		}
+		for range 5 { // they use up the tokens
+			_ = report(time.Millisecond)
+		}
+		time.AfterFunc(time.Millisecond, func() { _ = c.Close() })
+		began := time.Now()
+		if err := report(time.Minute); !errors.Is(err, kv.ErrClosed) || time.Since(began) > time.Millisecond {
+			t.Errorf("got %v after %v, want ErrClosed at once", err, time.Since(began))
+		}
+	})
+}

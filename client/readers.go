@@ -16,8 +16,13 @@ var _ kv.ReaderRegistry = (*Client)(nil)
 func (c *Client) ReportReader(ctx context.Context, r kv.ConfigReader) error {
 	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()
-	defer context.AfterFunc(c.ctx, cancel)() // Close ends the wait for a token
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	defer context.AfterFunc(c.ctx, stop)() // Close ends the wait for a token
 	if c.reportTimedOut.Load() && !c.budget.await(ctx) {
+		if c.ctx.Err() != nil {
+			return errClientClosed
+		}
 		return unavailable(nothingDone+"the members have not responded to earlier requests", kv.ErrUnavailable, ctx.Err())
 	}
 	// A late copy of a report is harmless: its revision is older, and a renewal replaces it.

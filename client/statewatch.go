@@ -57,6 +57,8 @@ func (s *stateWatch) Watch(ctx context.Context, w kv.WatchRequest) iter.Seq2[kv.
 	return s.client.watch(ctx, w, s.filter)
 }
 
+func (s *stateWatch) Done() <-chan struct{} { return s.client.Done() }
+
 func (s *stateWatch) Keys() iter.Seq[string] { return maps.Keys(s.known) }
 
 func (s *stateWatch) Compare(k *kv.KeyValue) (exists, same bool) {
