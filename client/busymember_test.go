@@ -67,7 +67,7 @@ func (m *busyMember) change(f func()) {
 }
 
 func (m *busyMember) start() {
-	m.server, m.stopServer = startServer(m.t, m.node, withPeer{Node: m.node}, server.Config{Drain: 10 * time.Second})
+	m.server, m.stopServer = startServer(m.t, m.node, withPeer{Node: m.node}, server.Config{Drain: 5 * time.Second})
 	m.change(func() { m.backend, m.busyUntil = m.server.Addrs()[0].String(), time.Time{} })
 }
 

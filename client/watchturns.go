@@ -25,8 +25,11 @@ func (c *Client) awaitWatchTurn(ctx context.Context) (end func()) {
 	if !c.watchTurns.take(ctx) {
 		return func() {}
 	}
-	// The renewal may still wait at the old member. Its copy then finds the handshake complete.
-	c.current.Load().conn.Load().Connect()
+	// The renewal may still wait at the old member. Its copy then finds the handshake complete. If
+	// the handshake costs a token, the copy pays for both.
+	if e := c.current.Load(); e.dialTimedOut.Load() == nil {
+		e.conn.Load().Connect()
+	}
 	c.awaitRenewal(ctx)
 	endOnce := sync.OnceFunc(c.watchTurns.end)
 	limit := time.AfterFunc(maxOpenStalls*c.budget.stall, endOnce) // a watch that hangs must not stop the others
