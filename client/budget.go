@@ -25,12 +25,14 @@ type budget struct {
 	stall time.Duration
 	began time.Time
 	// fullAt is the time since began at which all tokens are back.
-	fullAt atomic.Int64
+	fullAt  atomic.Int64
+	redials *redials
 }
 
 func newBudget(stall time.Duration) *budget {
 	const maxStall = 1000 * time.Hour // so that the durations do not overflow
-	return &budget{stall: min(stall, maxStall), began: time.Now()}
+	stall = min(stall, maxStall)
+	return &budget{stall: stall, began: time.Now(), redials: newRedials(stall)}
 }
 
 func (b *budget) tokenTime() time.Duration { return stallsPerToken * b.stall }
@@ -75,7 +77,11 @@ func (b *budget) await(ctx context.Context) bool {
 func (b *budget) recordResponse(sent time.Time) {
 	now := time.Since(b.began)
 	isPrompt := now-sent.Sub(b.began) < b.stall
-	if isPrompt && time.Duration(b.fullAt.Load()) > now {
+	if !isPrompt {
+		return
+	}
+	b.redials.recordPromptResponse()
+	if time.Duration(b.fullAt.Load()) > now {
 		b.fullAt.Add(-int64(b.tokenTime() / responsesPerToken))
 	}
 }

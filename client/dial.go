@@ -70,10 +70,25 @@ func (c *connection) openSocket(ctx context.Context, e *endpoint, timeout time.D
 // fail ends the attempt. Each late failure counts as a timeout, because a member whose own limit
 // for the handshake has passed simply closes the connection.
 func (a *dialAttempt) fail() {
-	if !a.hasEnded.Swap(true) && time.Since(a.began) > a.endpoint.client.cfg.Stall {
-		a.endpoint.dialTimedOut.Store(new(time.Now()))
+	if a.hasEnded.Swap(true) || a.isPrompt() {
+		return
+	}
+	if a.hasSocket.Load() {
+		a.endpoint.client.budget.redials.recordLateHandshake(a.began)
+	}
+	a.endpoint.dialTimedOut.Store(new(time.Now()))
+}
+
+// recordAnswer makes the next attempt free, because the member has answered this one. A client that
+// only watches, or only uses the HTTP API, has no other sign that an overload has ended.
+func (a *dialAttempt) recordAnswer() {
+	a.endpoint.dialTimedOut.Store(nil)
+	if a.isPrompt() {
+		a.endpoint.client.budget.redials.recordPromptResponse()
 	}
 }
+
+func (a *dialAttempt) isPrompt() bool { return time.Since(a.began) <= a.endpoint.client.cfg.Stall }
 
 // failAttempt ends an attempt of the connection, unless the client has closed the connection.
 func (c *connection) failAttempt(a *dialAttempt) {
@@ -100,9 +115,15 @@ func (c *Client) payForRedial(ctx context.Context, e *endpoint) bool {
 	e.waitingDials.Add(1)
 	defer e.waitingDials.Add(-1)
 	for since := e.dialTimedOut.Load(); since != nil; since = e.dialTimedOut.Load() {
-		if !c.hasOlderDial(*since) && c.takeForConnection() {
-			e.dialTimedOut.Store(nil)
-		} else if !retry.Sleep(ctx, c.budget.retryPause()) {
+		if !c.hasOlderDial(*since) && c.budget.redials.permit(e, c.takeForConnection) {
+			var unpaid *time.Time
+			if c.budget.redials.isTakingTurns() { // a turn is for one of HTTP's concurrent handshakes
+				unpaid = new(time.Now())
+			}
+			e.dialTimedOut.Store(unpaid)
+			return true
+		}
+		if !retry.Sleep(ctx, c.budget.retryPause()) {
 			return false
 		}
 	}
@@ -175,7 +196,9 @@ type countingConn struct {
 func (c *countingConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	if n > 0 {
-		c.hasRead.Store(true)
+		if !c.hasRead.Swap(true) {
+			c.attempt.recordAnswer()
+		}
 		c.attempt.endpoint.reads.Add(1)
 	}
 	return n, err

@@ -1,6 +1,7 @@
 package client_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -127,30 +128,139 @@ func testBusyClientLeavesAddressThatDropsPackets(t *testing.T) {
 // A member closes a connection whose handshake has taken 5 s.
 func TestRepeatedHandshakesCostTokens(t *testing.T) {
 	for _, count := range []int{1, 3} {
-		virtual.Subtest(t, fmt.Sprint(count, " members"), func(t *testing.T) {
-			members, c, lease := connectToBusyMembers(t, count)
-			dials := delayDials(members, func(int64) time.Duration { return 0 })
-			for _, m := range members {
-				m.failHandshakesAfter(5 * time.Second)
-			}
-			dropConnections(members[0])
-			for began := time.Now(); time.Since(began) < 2*time.Minute; {
-				_ = renewLikeLock(t, c, lease) // fails
-			}
-			const tokens = 6 + 24
-			if n := int(dials.Load()); n > count+tokens {
-				t.Errorf("the client has begun %d connections, want at most %d", n, count+tokens)
-			}
-			members[count-1].failHandshakesAfter(0)
-			began := time.Now()
-			for renewLikeLock(t, c, lease) != nil {
-				if time.Since(began) > 25*time.Second {
-					t.Fatal("the client does not connect again")
-				}
-			}
-			t.Logf("connected again after %v", time.Since(began))
-		})
+		for recovering := range count {
+			name := fmt.Sprintf("member %d of %d recovers", recovering+1, count)
+			virtual.Subtest(t, name, func(t *testing.T) { testRepeatedHandshakesCostTokens(t, count, recovering) })
+		}
 	}
+}
+
+func testRepeatedHandshakesCostTokens(t *testing.T, count, recovering int) {
+	members, c, lease := connectToBusyMembers(t, count)
+	dials := delayDials(members, func(int64) time.Duration { return 0 })
+	for _, m := range members {
+		m.failHandshakesAfter(5 * time.Second)
+	}
+	dropConnections(members[0])
+	for began := time.Now(); time.Since(began) < 2*time.Minute; {
+		_ = renewLikeLock(t, c, lease) // fails
+	}
+	const tokens = 6 + 3 + 6 // the budget, then one per 5 s for 15 s, then one per 20 s
+	if n := int(dials.Load()); n > count+tokens {
+		t.Errorf("the client has begun %d connections, want at most %d", n, count+tokens)
+	}
+
+	members[recovering].failHandshakesAfter(0)
+	expectRenewalWithin(t, c, lease, time.Duration(count)*25*time.Second)
+	if err := renewLikeLock(t, c, lease); err != nil { // its prompt response ends the pauses
+		t.Fatal(err)
+	}
+	if count > 1 {
+		for _, m := range members {
+			m.failHandshakesAfter(0)
+		}
+		time.Sleep(5 * time.Second) // for a token
+		members[recovering].silence()
+		expectRenewalWithin(t, c, lease, 2*time.Second)
+	}
+}
+
+// A client with a JWT needs the HTTP API for its login, before any other call.
+func TestRepeatedHandshakesOfHTTPAreSpaced(t *testing.T) {
+	virtual.Run(t, func(t *testing.T) {
+		members, _, _ := connectToBusyMembers(t, 1)
+		members[0].failHandshakesAfter(5 * time.Second)
+		dials := delayDials(members, func(int64) time.Duration { return 0 })
+		c := open(t, client.Config{Endpoints: []string{"https://" + members[0].address()}})
+		for began := time.Now(); time.Since(began) < 5*time.Minute; {
+			if _, err := c.Readers(t.Context(), "app/"); err == nil {
+				t.Fatal("a request has succeeded without a handshake")
+			}
+		}
+		const most = 15 + 15 // in the first 20 s, then one per 20 s
+		if n := dials.Load(); n > most {
+			t.Errorf("the client has begun %d connections, want at most %d", n, most)
+		}
+	})
+}
+
+func TestRareCallsLeaveHangingMemberAfterOverload(t *testing.T) {
+	for _, pause := range []time.Duration{5 * time.Second, 25 * time.Second, 35 * time.Second, 2 * time.Minute} {
+		for hanging := range 3 {
+			name := fmt.Sprintf("pause of %v, member %d hangs", pause, hanging+1)
+			virtual.Subtest(t, name, func(t *testing.T) { testRareCallsLeaveHangingMember(t, pause, hanging) })
+		}
+	}
+}
+
+func testRareCallsLeaveHangingMember(t *testing.T, pause time.Duration, hanging int) {
+	members, c, lease := connectToBusyMembers(t, 3)
+	for _, m := range members {
+		m.failHandshakesAfter(time.Hour)
+	}
+	dropConnections(members[0])
+	for began := time.Now(); time.Since(began) < time.Minute; {
+		_ = readOnce(t, c, lease) // fails
+	}
+	for i, m := range members {
+		if i != hanging {
+			m.failHandshakesAfter(0)
+		}
+	}
+	for began := time.Now(); time.Since(began) < time.Minute; {
+		time.Sleep(pause)
+		if readOnce(t, c, lease) == nil {
+			return
+		}
+	}
+	t.Error("each read has failed")
+}
+
+func TestRenewalSurvivesProxyThatNoticesFailureLate(t *testing.T) {
+	virtual.Run(t, func(t *testing.T) {
+		members, c, lease := connectToBusyMembers(t, 1)
+		proxy := members[0]
+		proxy.failHandshakesAfter(1050 * time.Millisecond)
+		dropConnections(proxy)
+		time.AfterFunc(4*time.Second, func() { proxy.failHandshakesAfter(0) })
+		ctx, cancel := context.WithTimeout(t.Context(), 7*time.Second)
+		defer cancel()
+		if _, err := c.KeepAlive(ctx, lease); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func expectRenewalWithin(t *testing.T, c *client.Client, lease kv.LeaseID, limit time.Duration) {
+	t.Helper()
+	began := time.Now()
+	for renewLikeLock(t, c, lease) != nil && time.Since(began) <= limit {
+	}
+	if took := time.Since(began); took > limit {
+		t.Fatalf("no renewal has succeeded after %v, want at most %v", took, limit)
+	}
+}
+
+// Packets that do not arrive are no load for a member.
+func TestClientThatWasCutOffReturnsSoon(t *testing.T) {
+	virtual.Run(t, func(t *testing.T) {
+		members, c, lease := connectToBusyMembers(t, 3)
+		healed := time.Now().Add(2 * time.Minute)
+		dials := delayDials(members, func(int64) time.Duration {
+			if time.Now().Before(healed) {
+				return time.Hour
+			}
+			return 0
+		})
+		dropConnections(members[0])
+		for time.Now().Before(healed) {
+			_ = renewLikeLock(t, c, lease) // fails
+		}
+		if n := dials.Load(); n < 20 {
+			t.Errorf("the client has begun only %d connections, want one per 5 s", n)
+		}
+		expectRenewalWithin(t, c, lease, 10*time.Second)
+	})
 }
 
 func TestHandshakeAtLeftMemberMayFinish(t *testing.T) {

@@ -196,6 +196,7 @@ func (e *endpoint) dialHTTP(ctx context.Context, cfg *Config, secure bool) (net.
 	if !secure {
 		return raw, nil
 	}
+	attempt.hasSocket.Store(true)
 	stopLimit()
 	defer limitHandshake(ctx, cfg.DialTimeout, context.DeadlineExceeded)()
 	conn := tls.Client(raw, tlsFor(e.target, cfg.tls()))
@@ -204,6 +205,7 @@ func (e *endpoint) dialHTTP(ctx context.Context, cfg *Config, secure bool) (net.
 		_ = raw.Close() // it is unused
 		return nil, err
 	}
+	attempt.recordAnswer()
 	return conn, nil
 }
 

@@ -231,3 +231,38 @@ func TestLocksSurviveThreeFailuresInARow(t *testing.T) {
 		})
 	}
 }
+
+// Probes compete with handshakes for the tokens, and must not postpone them for long.
+func TestMachinesThatStartInOverloadConnectAfterIt(t *testing.T) {
+	virtual.Run(t, func(t *testing.T) {
+		f := startFleet(t, 3, 0, 0, client.RandomOrder)
+		var endpoints []string
+		for _, m := range f.members {
+			m.failHandshakesAfter(5 * time.Second)
+			endpoints = append(endpoints, m.address())
+		}
+		const overload = time.Minute
+		const limit = (20 + 3*5) * time.Second // the pause, and one round of the endpoints
+		ended := time.Now().Add(overload)
+		var machines sync.WaitGroup
+		for range 20 {
+			c := open(t, client.Config{Endpoints: endpoints})
+			for range 3 {
+				machines.Go(func() {
+					for readOnce(t, c, 0) != nil && time.Since(ended) < 5*time.Minute {
+						time.Sleep(time.Second)
+					}
+					if late := time.Since(ended); late > limit {
+						t.Errorf("a read has ended %v after the overload", late)
+					}
+				})
+			}
+			time.Sleep(time.Second)
+		}
+		time.Sleep(time.Until(ended))
+		for _, m := range f.members {
+			m.failHandshakesAfter(0)
+		}
+		machines.Wait()
+	})
+}

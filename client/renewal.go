@@ -120,8 +120,12 @@ func (r *renewal) startCopy(slow *endpoint) bool {
 		target.openCopy.Store(nil)
 		return false
 	}
-	r.client.stopDialing(target)   // so that the copy waits for its connection
-	target.dialTimedOut.Store(nil) // the token includes a new connection
+	r.client.stopDialing(target) // so that the copy waits for its connection
+
+	isPaid := func() bool { return true } // the token includes a new connection
+	if target.dialTimedOut.Load() != nil && r.client.budget.redials.permit(target, isPaid) {
+		target.dialTimedOut.Store(nil)
+	}
 	go r.runCopy(slow, target)
 	if target == slow { // behind a TCP proxy, only a new connection reaches another member
 		go r.client.probe(r.ctx, slow, func() bool { return true })

@@ -20,8 +20,9 @@ import concord
 from concord._budget import Budget
 from concord._connection import Connection
 from concord._errors import unavailable
+from concord._redials import Redials
 from concord._resumption import Resumption
-from concord._settings import Options, resolve
+from concord._settings import Endpoint, Options, resolve
 from concord._stream import Stream
 from concord._time import now
 from concord._transport import Transport
@@ -48,6 +49,25 @@ async def settle() -> None:
 
 
 class Tokens(unittest.TestCase):
+    def test_endpoints_take_turns_in_an_overload(self) -> None:
+        clock = self.enterContext(mock.patch("concord._redials.now", return_value=1))
+        a, b = mock.Mock(Endpoint), mock.Mock(Endpoint)
+        redials = Redials()
+        redials.record_prompt_response()
+        for began, ended in ((0, 2), (1, 3), (2, 12)):  # the first one began before the prompt response
+            clock.return_value = ended
+            redials.record_late_handshake(began)
+        self.assertFalse(redials.is_overloaded)
+        clock.return_value = 13
+        redials.record(a)
+        redials.record_late_handshake(3)
+        self.assertEqual([redials.ask_for_turn(a), redials.ask_for_turn(b)], [20, 20])
+        clock.return_value += 20
+        redials.record(a)
+        self.assertEqual([redials.ask_for_turn(a), redials.ask_for_turn(b)], [40, 20])
+        clock.return_value += 30
+        self.assertEqual([redials.ask_for_turn(a), redials.ask_for_turn(b)], [0, 0])
+
     def test_refill_and_reserve(self) -> None:
         def take_all(*, is_renewal: bool) -> int:
             return sum(budget.take(is_renewal=is_renewal) for _ in range(10))
@@ -221,6 +241,32 @@ class Slowness(Cluster):
                 await self.transport.send(READ, timeout=2, patience=LONG)
             self.assertEqual(handshakes.call_count, 1)
         await self.renew()
+
+    async def test_late_handshakes_delay_the_next_until_a_prompt_response(self) -> None:
+        self.enterContext(mock.patch("concord._redials._OVERLOAD_SECONDS", 1))
+        accepted = []
+
+        async def close_late(_: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            accepted.append(writer)
+            await asyncio.sleep(1.1)
+            writer.close()
+
+        server = await self.enterAsyncContext(await asyncio.start_server(close_late, "127.0.0.1"))
+        transport = Transport(resolve([f"https://127.0.0.1:{server.sockets[0].getsockname()[1]}"], {}), LONG)
+        self.addAsyncCleanup(transport.close)
+        failover = transport.failover
+        [endpoint] = await failover.members.best_first(LONG)
+        attempt = mock.Mock(endpoint=endpoint, is_paid=False)
+        for _ in range(2):
+            with self.assertRaises(concord.ConcordError):
+                await failover.pool.take(attempt)
+        delayed = asyncio.create_task(failover.pool.take(attempt))
+        await settle()
+        self.assertEqual(len(accepted), 2)
+        failover.budget.record_prompt_response()
+        with self.assertRaises(concord.ConcordError):
+            await asyncio.wait_for(delayed, SOON)
+        self.assertEqual(len(accepted), 3)
 
     async def test_report_after_a_timeout_costs_a_token(self) -> None:
         self.enterContext(mock.patch.multiple("concord._report", _RENEWAL_SECONDS=PATIENCE, _TIMEOUT=PATIENCE))

@@ -1,5 +1,6 @@
 // Limits the work that timeouts cause, so that a slower cluster gets no more work.
 
+import { Redials } from './redials.js';
 import { Alarm } from './signals.js';
 
 /** A response within this time shows that its member is not overloaded. */
@@ -12,6 +13,7 @@ const tokensPerResponse = 0.1;
 
 /** The tokens of one client. Each piece of work that a timeout causes costs one. */
 export class Budget {
+  readonly redials = new Redials();
   readonly #waiting = new Set<Alarm>();
   #tokens = capacity;
   #countedAt = performance.now();
@@ -37,6 +39,8 @@ export class Budget {
 
   recordPromptResponse(): void {
     this.#add(tokensPerResponse);
+    if (this.redials.isOverloaded) this.wake();
+    this.redials.recordPromptResponse();
   }
 
   /** Resolves after a time, after `wake`, when the signal aborts, or when the alarm rings. */

@@ -19,6 +19,8 @@ export class Connection {
   readonly agent = new Agent({ keepAlive: true, maxSockets: 1 });
   /** Resolves at the end of the handshake, with its error if it has failed. */
   readonly handshake: Promise<Error | undefined>;
+  /** The handshake of TCP is complete. */
+  hasSocket = false;
   isReady = false;
   /** The start or the end of the handshake, or the last response but a failure of the member. */
   workedAt = performance.now();
@@ -26,6 +28,7 @@ export class Connection {
   constructor(readonly socket: Socket) {
     Object.assign(this.agent, { createConnection: () => socket });
     socket.setNoDelay();
+    socket.once('connect', () => (this.hasSocket = true));
     const giveUp = () => socket.destroy(new NoResponseError('no response', { code: 'unavailable' }));
     const timer = setTimeout(giveUp, lingerMs).unref();
     this.handshake = new Promise<Error | undefined>((resolve) => {
@@ -58,12 +61,13 @@ export class Pool {
 
   /** Returns a connection whose handshake has finished. */
   async take(attempt: Attempt, budget: Budget, connect: () => Socket): Promise<Connection> {
+    const start = () => this.#start(connect(), budget);
     for (;;) {
       attempt.signal.throwIfAborted();
       const idle = attempt.needsNewConnection ? undefined : this.#takeIdle();
-      if (idle) return this.#finish(this.#reuseOrReplace(idle, connect), attempt.signal);
-      if (this.#mayConnect(attempt, budget)) return this.#finish(this.#start(connect()), attempt.signal);
-      await budget.wait(budget.delayMs(attempt), attempt.signal);
+      if (idle) return this.#finish(this.#reuseOrReplace(idle, start), attempt.signal);
+      if (this.#mayConnect(attempt, budget)) return this.#finish(start(), attempt.signal);
+      await budget.wait(budget.redials.askForTurn(this) || budget.delayMs(attempt), attempt.signal);
     }
   }
 
@@ -109,28 +113,32 @@ export class Pool {
     return lastReady < 0 ? this.#idle.pop() : this.#idle.splice(lastReady, 1)[0];
   }
 
-  #reuseOrReplace(connection: Connection, connect: () => Socket): Connection {
+  #reuseOrReplace(connection: Connection, start: () => Connection): Connection {
     const isReplaced = connection.isReady && this.#refusals.suspects(connection) && this.#refusals.takeReplacement();
     if (!isReplaced) return connection;
     connection.close();
-    return this.#start(connect());
+    return start();
   }
 
   #mayConnect(attempt: Attempt, budget: Budget): boolean {
     if (this.#givenUp === 0) return true;
-    const isPaid = attempt.isPaid || budget.take(attempt);
-    if (isPaid) this.#givenUp--;
-    return isPaid;
+    if (budget.redials.askForTurn(this) > 0) return false;
+    if (!attempt.isPaid && !budget.take(attempt)) return false;
+    this.#givenUp--;
+    budget.redials.record(this);
+    return true;
   }
 
-  #start(socket: Socket): Connection {
+  #start(socket: Socket, budget: Budget): Connection {
     const connection = new Connection(socket);
     const began = performance.now();
     void connection.handshake.then((error) => {
       if (!error) return;
       // A member whose own limit for the handshake has passed simply closes the connection.
-      if (error instanceof NoResponseError || performance.now() - began > promptMs) this.recordGivenUp();
-      else this.forgive();
+      const isLate = error instanceof NoResponseError || performance.now() - began > promptMs;
+      if (!isLate) return this.forgive();
+      this.recordGivenUp();
+      if (connection.hasSocket) budget.redials.recordLateHandshake(began);
     });
     return connection;
   }

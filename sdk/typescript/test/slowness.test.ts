@@ -2,12 +2,14 @@
 
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
+import { once } from 'node:events';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { Socket } from 'node:net';
+import { createServer, Socket, type AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test, type TestContext } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { connect as connectTLS } from 'node:tls';
 import { promisify } from 'node:util';
 import { Attempt } from '../src/attempt.js';
 import { Budget } from '../src/budget.js';
@@ -15,6 +17,7 @@ import { NoResponseError, unavailable } from '../src/errors.js';
 import { Client } from '../src/index.js';
 import type { Endpoint } from '../src/members.js';
 import { Pool } from '../src/pool.js';
+import { Redials } from '../src/redials.js';
 import { Reporter } from '../src/report.js';
 import { Resumption } from '../src/resumption.js';
 import { resolve, type Settings } from '../src/settings.js';
@@ -196,6 +199,60 @@ test('a handshake after a late failure costs a token', async (t) => {
     return take.mock.callCount();
   };
   assert.deepEqual([await tokensAfter(1100), await tokensAfter(0)], [0, 1]);
+});
+
+test('late handshakes delay the next until a prompt response', async (t) => {
+  const server = createServer((socket) => setTimeout(() => socket.destroy(), 1100)).listen(0, '127.0.0.1');
+  t.after(() => server.close());
+  await once(server, 'listening');
+  const { port } = server.address() as AddressInfo;
+  let skippedMs = 0;
+  const realNow = performance.now.bind(performance);
+  t.mock.method(performance, 'now', () => realNow() + skippedMs);
+  const handshakes = async (connect: () => Socket) => {
+    const [pool, budget, counted] = [new Pool(), new Budget(), t.mock.fn(connect)];
+    const fail = () => assert.rejects(pool.take(new Attempt({} as Endpoint), budget, counted));
+    await fail();
+    skippedMs += 10_000;
+    await fail();
+    const last = fail();
+    const before = counted.mock.callCount();
+    budget.recordPromptResponse();
+    await sleep(0);
+    const after = counted.mock.callCount();
+    await last;
+    return [before, after];
+  };
+  assert.deepEqual(await handshakes(() => connectTLS({ host: '127.0.0.1', port })), [2, 3]);
+  const unreachable = () => {
+    const socket = new Socket();
+    setTimeout(() => socket.destroy(), 1100);
+    return socket;
+  };
+  assert.deepEqual(await handshakes(unreachable), [3, 3]);
+});
+
+test('endpoints take turns in an overload', (t) => {
+  let now = 1;
+  t.mock.method(performance, 'now', () => now);
+  const [redials, a, b] = [new Redials(), {}, {}];
+  redials.recordPromptResponse();
+  const fail = (began: number, ended: number) => {
+    now = ended;
+    redials.recordLateHandshake(began);
+  };
+  fail(0, 2000); // began before the prompt response
+  fail(1000, 3000);
+  fail(2000, 12_000);
+  assert.equal(redials.isOverloaded, false);
+  fail(3000, 13_000);
+  redials.record(a);
+  assert.deepEqual([redials.askForTurn(a), redials.askForTurn(b)], [20_000, 20_000]);
+  now += 20_000;
+  redials.record(a);
+  assert.deepEqual([redials.askForTurn(a), redials.askForTurn(b)], [40_000, 20_000]);
+  now += 30_000;
+  assert.deepEqual([redials.askForTurn(a), redials.askForTurn(b)], [0, 0]);
 });
 
 test('the replacement of a connection costs a token', async (t) => {

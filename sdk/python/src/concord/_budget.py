@@ -2,6 +2,7 @@
 
 import asyncio
 
+from ._redials import Redials
 from ._time import now, sleep
 
 PROMPT_SECONDS = 1.0
@@ -19,6 +20,7 @@ class Budget:
     def __init__(self) -> None:
         self._tokens: float = _CAPACITY
         self._counted_at = now()
+        self.redials = Redials()
         self._waiting: set[asyncio.Event] = set()
 
     def delay(self, *, is_renewal: bool) -> float:
@@ -40,6 +42,9 @@ class Budget:
 
     def record_prompt_response(self) -> None:
         self._add(_TOKENS_PER_RESPONSE)
+        if self.redials.is_overloaded:
+            self.wake()
+        self.redials.record_prompt_response()
 
     async def wait(self, seconds: float, woken: asyncio.Event) -> None:
         """Return after a time, or when ``woken`` is set. ``wake`` sets it too."""

@@ -35,13 +35,21 @@ class Connection(asyncio.Protocol):
         """The end of the handshake, or the last response that was not a failure of the member."""
 
     @classmethod
-    async def open(cls, endpoint: Endpoint, tls: ssl.SSLContext | None, server_name: str, patience: float) -> Self:
+    async def open(
+        cls, endpoint: Endpoint, tls: ssl.SSLContext | None, server_name: str, patience: float, has_socket: asyncio.Event
+    ) -> Self:
+        """Connect, and set ``has_socket`` between the handshakes of TCP and TLS."""
         connection = cls(endpoint)
+
+        def get_protocol() -> Connection:
+            has_socket.set()
+            return connection
+
         name = (server_name or endpoint.host) if tls else None
         with connection._failures(sent=False):
             async with time_limit(patience):
                 await asyncio.get_running_loop().create_connection(
-                    lambda: connection, endpoint.address or endpoint.host, endpoint.port, ssl=tls, server_hostname=name
+                    get_protocol, endpoint.address or endpoint.host, endpoint.port, ssl=tls, server_hostname=name
                 )
         connection.received_at = connection.worked_at = now()
         return connection

@@ -53,7 +53,8 @@ class Pool:
                     return await self._finish(endpoint, self._spare[endpoint].pop())
             if self._may_connect(attempt):
                 return await self._finish(endpoint, self._start_handshake(endpoint))
-            await self._budget.wait(self._budget.delay(is_renewal=attempt.is_renewal), asyncio.Event())
+            delay = self._budget.redials.ask_for_turn(endpoint) or self._budget.delay(is_renewal=attempt.is_renewal)
+            await self._budget.wait(delay, asyncio.Event())
         raise unavailable("the client is closed")
 
     def release(self, attempt: Attempt) -> None:
@@ -108,9 +109,12 @@ class Pool:
     def _may_connect(self, attempt: Attempt) -> bool:
         if not self._given_up[attempt.endpoint]:
             return True
+        if self._budget.redials.ask_for_turn(attempt.endpoint) > 0:
+            return False
         is_paid = attempt.is_paid or self._budget.take(is_renewal=attempt.is_renewal)
         if is_paid:
             self._given_up[attempt.endpoint] -= 1
+            self._budget.redials.record(attempt.endpoint)
         return is_paid
 
     def _keep(self, connection: Connection) -> None:
@@ -160,13 +164,15 @@ class Pool:
     async def _connect(self, endpoint: Endpoint) -> Connection | ConcordError:
         """Return the error, because no attempt may be left to catch it."""
         tls = self._tls if endpoint.tls else None
-        began = now()
+        began, has_socket = now(), asyncio.Event()
         try:
-            connection = await Connection.open(endpoint, tls, self._members.settings.tls_server_name, LINGER)
+            connection = await Connection.open(endpoint, tls, self._members.settings.tls_server_name, LINGER, has_socket)
         except ConcordError as error:
             # A member whose own limit for the handshake has passed simply closes the connection.
             if isinstance(error, NoResponseError) or now() - began > PROMPT_SECONDS:
                 self._given_up[endpoint] += 1
+                if has_socket.is_set():
+                    self._budget.redials.record_late_handshake(began)
             else:
                 self.forgive(endpoint)
             return error

@@ -1,0 +1,100 @@
+package client
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// These times are multiples of [Config.Stall].
+const (
+	// overloadStalls is the time for which handshakes must be late. A proxy that has not yet
+	// noticed the failure of one member makes them late for a shorter time.
+	overloadStalls = 10
+	// pauseStalls is the time between two repeated handshakes during an overload.
+	pauseStalls = 20
+	// quietStalls is the time without a handshake after which the client forgets an overload. The
+	// first endpoint would otherwise get each turn of a client that calls rarely.
+	quietStalls = 30
+)
+
+// redials spaces repeated handshakes during an overload, which begins when handshakes have been
+// late for some time, and ends with a prompt response. A handshake is late if it times out although
+// TCP has connected. One per token can be the load that keeps a cluster from finishing any.
+type redials struct {
+	stall    time.Duration
+	began    time.Time
+	promptAt atomic.Int64 // time of the last prompt response, since began
+
+	mu                  sync.Mutex
+	firstLate, lastLate time.Time // zero if no handshake is late
+	lastRedial          time.Time
+	turns               map[*endpoint]time.Time // the last redial of each endpoint that has asked
+}
+
+func newRedials(stall time.Duration) *redials {
+	return &redials{stall: stall, began: time.Now(), turns: map[*endpoint]time.Time{}}
+}
+
+func (r *redials) recordPromptResponse() { r.promptAt.Store(int64(time.Since(r.began))) }
+
+func (r *redials) hasPromptResponseAfter(t time.Time) bool {
+	return time.Duration(r.promptAt.Load()) > t.Sub(r.began)
+}
+
+func (r *redials) recordLateHandshake(began time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.hasPromptResponseAfter(began) {
+		return
+	}
+	r.forgetOld()
+	r.lastLate = time.Now()
+	if r.firstLate.IsZero() {
+		r.firstLate = r.lastLate
+	}
+}
+
+// permit reports whether the handshake with e may be repeated now. It calls pay only if it is the
+// turn of e. Without turns, a member that keeps failing could hide one that works.
+func (r *redials) permit(e *endpoint, pay func() bool) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.forgetOld()
+	isOverloaded := r.lastLate.Sub(r.firstLate) >= overloadStalls*r.stall
+	if isOverloaded && !r.askForTurn(e) {
+		return false
+	}
+	if !pay() {
+		return false
+	}
+	r.lastRedial = time.Now()
+	if isOverloaded {
+		r.turns[e] = r.lastRedial
+	}
+	return true
+}
+
+// isTakingTurns reports whether an overload was under way at the last call of permit.
+func (r *redials) isTakingTurns() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.turns) > 0
+}
+
+func (r *redials) askForTurn(e *endpoint) bool {
+	if _, hasAsked := r.turns[e]; !hasAsked {
+		r.turns[e] = time.Time{}
+	}
+	pause := pauseStalls * r.stall
+	round := time.Duration(len(r.turns)) * pause
+	return time.Since(r.lastRedial) >= pause && time.Since(r.turns[e]) >= round
+}
+
+func (r *redials) forgetOld() {
+	isQuiet := min(time.Since(r.lastLate), time.Since(r.lastRedial)) >= quietStalls*r.stall
+	if isQuiet || r.hasPromptResponseAfter(r.lastLate) {
+		r.firstLate, r.lastLate = time.Time{}, time.Time{}
+		clear(r.turns)
+	}
+}

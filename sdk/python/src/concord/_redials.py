@@ -1,0 +1,61 @@
+"""Spaces repeated handshakes during an overload.
+
+An overload begins when handshakes have been late for some time, and ends with a prompt response. A handshake is late if
+it times out although TCP has connected. One per token can be the load that keeps a cluster from finishing any.
+"""
+
+import math
+
+from ._settings import Endpoint
+from ._time import now
+
+_OVERLOAD_SECONDS = 10.0
+"""A proxy that has not yet noticed the failure of one member makes handshakes late for a shorter time."""
+_PAUSE_SECONDS = 20.0
+_QUIET_SECONDS = 30.0
+"""Without a handshake, the client then forgets an overload. Or its first endpoint could get each turn of rare calls."""
+
+
+class Redials:
+    def __init__(self) -> None:
+        self._prompt_at = self._last_late = self._last_redial = -math.inf
+        self._first_late = math.inf
+        self._turns: dict[Endpoint, float] = {}
+        """The last redial of each endpoint that has asked for one during the overload."""
+
+    @property
+    def is_overloaded(self) -> bool:
+        return self._last_late - self._first_late >= _OVERLOAD_SECONDS
+
+    def record_prompt_response(self) -> None:
+        self._prompt_at = now()
+        self._forget()
+
+    def record_late_handshake(self, began: float) -> None:
+        if began < self._prompt_at:
+            return
+        self._forget_if_quiet()
+        self._last_late = now()
+        self._first_late = min(self._first_late, self._last_late)
+
+    def ask_for_turn(self, endpoint: Endpoint) -> float:
+        """Return the seconds until the turn, or 0. Without turns, a member that keeps failing could hide one that works."""
+        self._forget_if_quiet()
+        if not self.is_overloaded:
+            return 0
+        own = self._turns.setdefault(endpoint, -math.inf)
+        due = max(self._last_redial + _PAUSE_SECONDS, own + len(self._turns) * _PAUSE_SECONDS)
+        return max(0, due - now())
+
+    def record(self, endpoint: Endpoint) -> None:
+        self._last_redial = now()
+        if self.is_overloaded:
+            self._turns[endpoint] = self._last_redial
+
+    def _forget_if_quiet(self) -> None:
+        if now() - max(self._last_late, self._last_redial) >= _QUIET_SECONDS:
+            self._forget()
+
+    def _forget(self) -> None:
+        self._first_late = math.inf
+        self._turns.clear()

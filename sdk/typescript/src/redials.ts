@@ -1,0 +1,64 @@
+// Spaces repeated handshakes during an overload, which begins when handshakes have been late for
+// some time, and ends with a prompt response. A handshake is late if it times out although TCP has
+// connected. One per token can be the load that keeps a cluster from finishing any.
+
+/** A proxy that has not yet noticed the failure of one member makes handshakes late for less. */
+const overloadMs = 10_000;
+const pauseMs = 20_000;
+/**
+ * The time without a handshake after which the client forgets an overload. The first endpoint would
+ * otherwise get each turn of a client that calls rarely.
+ */
+const quietMs = 30_000;
+
+export class Redials {
+  #promptAt = -Infinity;
+  #firstLate = Infinity;
+  #lastLate = -Infinity;
+  #lastRedial = -Infinity;
+  /** The last redial of each pool that has asked for one during the overload. */
+  readonly #turns = new Map<object, number>();
+
+  get isOverloaded(): boolean {
+    return this.#lastLate - this.#firstLate >= overloadMs;
+  }
+
+  recordPromptResponse(): void {
+    this.#promptAt = performance.now();
+    this.#forget();
+  }
+
+  recordLateHandshake(began: number): void {
+    if (began < this.#promptAt) return;
+    this.#forgetIfQuiet();
+    this.#lastLate = performance.now();
+    this.#firstLate = Math.min(this.#firstLate, this.#lastLate);
+  }
+
+  /**
+   * Returns the time until the turn, or 0. Without turns, a member that keeps failing could hide
+   * one that works.
+   */
+  askForTurn(pool: object): number {
+    this.#forgetIfQuiet();
+    if (!this.isOverloaded) return 0;
+    const own = this.#turns.get(pool) ?? -Infinity;
+    this.#turns.set(pool, own);
+    const due = Math.max(this.#lastRedial + pauseMs, own + this.#turns.size * pauseMs);
+    return Math.max(0, due - performance.now());
+  }
+
+  record(pool: object): void {
+    this.#lastRedial = performance.now();
+    if (this.isOverloaded) this.#turns.set(pool, this.#lastRedial);
+  }
+
+  #forgetIfQuiet(): void {
+    if (performance.now() - Math.max(this.#lastLate, this.#lastRedial) >= quietMs) this.#forget();
+  }
+
+  #forget(): void {
+    this.#firstLate = Infinity;
+    this.#turns.clear();
+  }
+}
