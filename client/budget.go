@@ -80,7 +80,7 @@ func (b *budget) recordResponse(sent time.Time) {
 	if !isPrompt {
 		return
 	}
-	b.redials.recordPromptResponse()
+	b.redials.recordProgress()
 	if time.Duration(b.fullAt.Load()) > now {
 		b.fullAt.Add(-int64(b.tokenTime() / responsesPerToken))
 	}

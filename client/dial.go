@@ -70,25 +70,25 @@ func (c *connection) openSocket(ctx context.Context, e *endpoint, timeout time.D
 // fail ends the attempt. Each late failure counts as a timeout, because a member whose own limit
 // for the handshake has passed simply closes the connection.
 func (a *dialAttempt) fail() {
-	if a.hasEnded.Swap(true) || a.isPrompt() {
+	if a.hasEnded.Swap(true) {
+		return
+	}
+	c := a.endpoint.client
+	if time.Since(a.began) <= c.cfg.Stall {
+		a.endpoint.dialTimedOut.Store(nil)
 		return
 	}
 	if a.hasSocket.Load() {
-		a.endpoint.client.budget.redials.recordLateHandshake(a.began)
+		c.budget.redials.recordLateHandshake(a.began)
 	}
 	a.endpoint.dialTimedOut.Store(new(time.Now()))
 }
 
-// recordAnswer makes the next attempt free, because the member has answered this one. A client that
-// only watches, or only uses the HTTP API, has no other sign that an overload has ended.
+// recordAnswer makes the next attempt free, because the member has answered this one.
 func (a *dialAttempt) recordAnswer() {
 	a.endpoint.dialTimedOut.Store(nil)
-	if a.isPrompt() {
-		a.endpoint.client.budget.redials.recordPromptResponse()
-	}
+	a.endpoint.client.budget.redials.recordProgress()
 }
-
-func (a *dialAttempt) isPrompt() bool { return time.Since(a.began) <= a.endpoint.client.cfg.Stall }
 
 // failAttempt ends an attempt of the connection, unless the client has closed the connection.
 func (c *connection) failAttempt(a *dialAttempt) {

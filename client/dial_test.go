@@ -216,6 +216,26 @@ func testRareCallsLeaveHangingMember(t *testing.T, pause time.Duration, hanging 
 	t.Error("each read has failed")
 }
 
+func TestRefusedConnectionsEndThePausesOfAnOverload(t *testing.T) {
+	virtual.Run(t, func(t *testing.T) {
+		members, c, lease := connectToBusyMembers(t, 1)
+		m := members[0]
+		renewForOneMinute := func() {
+			for began := time.Now(); time.Since(began) < time.Minute; {
+				_ = renewLikeLock(t, c, lease) // fails
+			}
+		}
+		m.failHandshakesAfter(5 * time.Second)
+		dropConnections(m)
+		renewForOneMinute()
+		m.failHandshakesAfter(0)
+		m.kill()
+		renewForOneMinute()
+		m.start()
+		expectRenewalWithin(t, c, lease, 2*time.Second)
+	})
+}
+
 func TestRenewalSurvivesProxyThatNoticesFailureLate(t *testing.T) {
 	virtual.Run(t, func(t *testing.T) {
 		members, c, lease := connectToBusyMembers(t, 1)

@@ -253,6 +253,7 @@ func (e *endpoint) callHTTP(ctx context.Context, again retryPolicy, method, path
 	resp, err := e.http.client.Do(req)
 	if err == nil {
 		defer resp.Body.Close()
+		e.client.budget.recordResponse(requested)
 		clockdiff.Record(ctx, requested, resp.Header)
 		text, err = io.ReadAll(io.LimitReader(resp.Body, maxHTTPResponse(path)+1))
 	}

@@ -19,12 +19,13 @@ const (
 )
 
 // redials spaces repeated handshakes during an overload, which begins when handshakes have been
-// late for some time, and ends with a prompt response. A handshake is late if it times out although
-// TCP has connected. One per token can be the load that keeps a cluster from finishing any.
+// late for some time without progress. A handshake is late if it times out although TCP has
+// connected, and progress is a finished handshake or a prompt response. One handshake per token can
+// be the load that keeps a cluster from finishing any.
 type redials struct {
-	stall    time.Duration
-	began    time.Time
-	promptAt atomic.Int64 // time of the last prompt response, since began
+	stall      time.Duration
+	began      time.Time
+	progressAt atomic.Int64 // since began
 
 	mu                  sync.Mutex
 	firstLate, lastLate time.Time // zero if no handshake is late
@@ -36,16 +37,16 @@ func newRedials(stall time.Duration) *redials {
 	return &redials{stall: stall, began: time.Now(), turns: map[*endpoint]time.Time{}}
 }
 
-func (r *redials) recordPromptResponse() { r.promptAt.Store(int64(time.Since(r.began))) }
+func (r *redials) recordProgress() { r.progressAt.Store(int64(time.Since(r.began))) }
 
-func (r *redials) hasPromptResponseAfter(t time.Time) bool {
-	return time.Duration(r.promptAt.Load()) > t.Sub(r.began)
+func (r *redials) hasProgressAfter(t time.Time) bool {
+	return time.Duration(r.progressAt.Load()) > t.Sub(r.began)
 }
 
 func (r *redials) recordLateHandshake(began time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.hasPromptResponseAfter(began) {
+	if r.hasProgressAfter(began) {
 		return
 	}
 	r.forgetOld()
@@ -93,7 +94,7 @@ func (r *redials) askForTurn(e *endpoint) bool {
 
 func (r *redials) forgetOld() {
 	isQuiet := min(time.Since(r.lastLate), time.Since(r.lastRedial)) >= quietStalls*r.stall
-	if isQuiet || r.hasPromptResponseAfter(r.lastLate) {
+	if isQuiet || r.hasProgressAfter(r.lastLate) {
 		r.firstLate, r.lastLate = time.Time{}, time.Time{}
 		clear(r.turns)
 	}

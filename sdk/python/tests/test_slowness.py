@@ -53,8 +53,8 @@ class Tokens(unittest.TestCase):
         clock = self.enterContext(mock.patch("concord._redials.now", return_value=1))
         a, b = mock.Mock(Endpoint), mock.Mock(Endpoint)
         redials = Redials()
-        redials.record_prompt_response()
-        for began, ended in ((0, 2), (1, 3), (2, 12)):  # the first one began before the prompt response
+        redials.record_progress()
+        for began, ended in ((0, 2), (1, 3), (2, 12)):  # the first one began before the progress
             clock.return_value = ended
             redials.record_late_handshake(began)
         self.assertFalse(redials.is_overloaded)
@@ -267,6 +267,18 @@ class Slowness(Cluster):
         with self.assertRaises(concord.ConcordError):
             await asyncio.wait_for(delayed, SOON)
         self.assertEqual(len(accepted), 3)
+
+    async def test_finished_handshake_ends_an_overload(self) -> None:
+        self.enterContext(mock.patch("concord._redials._OVERLOAD_SECONDS", 0))
+        server = await self.enterAsyncContext(await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1"))
+        transport = Transport(resolve([f"127.0.0.1:{server.sockets[0].getsockname()[1]}"], {}), LONG)
+        self.addAsyncCleanup(transport.close)
+        failover = transport.failover
+        [endpoint] = await failover.members.best_first(LONG)
+        failover.budget.redials.record_late_handshake(now())
+        self.assertTrue(failover.budget.redials.is_overloaded)
+        await failover.pool.take(mock.Mock(endpoint=endpoint))
+        self.assertFalse(failover.budget.redials.is_overloaded)
 
     async def test_report_after_a_timeout_costs_a_token(self) -> None:
         self.enterContext(mock.patch.multiple("concord._report", _RENEWAL_SECONDS=PATIENCE, _TIMEOUT=PATIENCE))

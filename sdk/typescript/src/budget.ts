@@ -39,8 +39,12 @@ export class Budget {
 
   recordPromptResponse(): void {
     this.#add(tokensPerResponse);
+    this.recordProgress();
+  }
+
+  recordProgress(): void {
     if (this.redials.isOverloaded) this.wake();
-    this.redials.recordPromptResponse();
+    this.redials.recordProgress();
   }
 
   /** Resolves after a time, after `wake`, when the signal aborts, or when the alarm rings. */

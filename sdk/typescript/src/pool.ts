@@ -133,7 +133,7 @@ export class Pool {
     const connection = new Connection(socket);
     const began = performance.now();
     void connection.handshake.then((error) => {
-      if (!error) return;
+      if (!error) return budget.recordProgress();
       // A member whose own limit for the handshake has passed simply closes the connection.
       const isLate = error instanceof NoResponseError || performance.now() - began > promptMs;
       if (!isLate) return this.forgive();

@@ -1,6 +1,7 @@
 // Spaces repeated handshakes during an overload, which begins when handshakes have been late for
-// some time, and ends with a prompt response. A handshake is late if it times out although TCP has
-// connected. One per token can be the load that keeps a cluster from finishing any.
+// some time without progress. A handshake is late if it times out although TCP has connected, and
+// progress is a finished handshake or a prompt response. One handshake per token can be the load
+// that keeps a cluster from finishing any.
 
 /** A proxy that has not yet noticed the failure of one member makes handshakes late for less. */
 const overloadMs = 10_000;
@@ -12,7 +13,7 @@ const pauseMs = 20_000;
 const quietMs = 30_000;
 
 export class Redials {
-  #promptAt = -Infinity;
+  #progressAt = -Infinity;
   #firstLate = Infinity;
   #lastLate = -Infinity;
   #lastRedial = -Infinity;
@@ -23,13 +24,13 @@ export class Redials {
     return this.#lastLate - this.#firstLate >= overloadMs;
   }
 
-  recordPromptResponse(): void {
-    this.#promptAt = performance.now();
+  recordProgress(): void {
+    this.#progressAt = performance.now();
     this.#forget();
   }
 
   recordLateHandshake(began: number): void {
-    if (began < this.#promptAt) return;
+    if (began < this.#progressAt) return;
     this.#forgetIfQuiet();
     this.#lastLate = performance.now();
     this.#firstLate = Math.min(this.#firstLate, this.#lastLate);

@@ -232,16 +232,28 @@ test('late handshakes delay the next until a prompt response', async (t) => {
   assert.deepEqual(await handshakes(unreachable), [3, 3]);
 });
 
+test('a finished handshake is progress', async (t) => {
+  const server = createServer().listen(0, '127.0.0.1');
+  t.after(() => server.close());
+  await once(server, 'listening');
+  const { port } = server.address() as AddressInfo;
+  const budget = new Budget();
+  const progress = t.mock.method(budget.redials, 'recordProgress');
+  const connection = await new Pool().take(new Attempt({} as Endpoint), budget, () => new Socket().connect(port, '127.0.0.1'));
+  connection.close();
+  assert.equal(progress.mock.callCount(), 1);
+});
+
 test('endpoints take turns in an overload', (t) => {
   let now = 1;
   t.mock.method(performance, 'now', () => now);
   const [redials, a, b] = [new Redials(), {}, {}];
-  redials.recordPromptResponse();
+  redials.recordProgress();
   const fail = (began: number, ended: number) => {
     now = ended;
     redials.recordLateHandshake(began);
   };
-  fail(0, 2000); // began before the prompt response
+  fail(0, 2000); // began before the progress
   fail(1000, 3000);
   fail(2000, 12_000);
   assert.equal(redials.isOverloaded, false);

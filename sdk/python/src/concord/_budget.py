@@ -42,9 +42,12 @@ class Budget:
 
     def record_prompt_response(self) -> None:
         self._add(_TOKENS_PER_RESPONSE)
+        self.record_progress()
+
+    def record_progress(self) -> None:
         if self.redials.is_overloaded:
             self.wake()
-        self.redials.record_prompt_response()
+        self.redials.record_progress()
 
     async def wait(self, seconds: float, woken: asyncio.Event) -> None:
         """Return after a time, or when ``woken`` is set. ``wake`` sets it too."""

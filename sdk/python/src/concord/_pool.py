@@ -176,6 +176,7 @@ class Pool:
             else:
                 self.forgive(endpoint)
             return error
+        self._budget.record_progress()
         self._connections.add(connection)
         return connection
 

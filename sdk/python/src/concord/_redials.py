@@ -1,7 +1,8 @@
 """Spaces repeated handshakes during an overload.
 
-An overload begins when handshakes have been late for some time, and ends with a prompt response. A handshake is late if
-it times out although TCP has connected. One per token can be the load that keeps a cluster from finishing any.
+An overload begins when handshakes have been late for some time without progress. A handshake is late if it times out
+although TCP has connected, and progress is a finished handshake or a prompt response. One handshake per token can be the
+load that keeps a cluster from finishing any.
 """
 
 import math
@@ -18,7 +19,7 @@ _QUIET_SECONDS = 30.0
 
 class Redials:
     def __init__(self) -> None:
-        self._prompt_at = self._last_late = self._last_redial = -math.inf
+        self._progress_at = self._last_late = self._last_redial = -math.inf
         self._first_late = math.inf
         self._turns: dict[Endpoint, float] = {}
         """The last redial of each endpoint that has asked for one during the overload."""
@@ -27,12 +28,12 @@ class Redials:
     def is_overloaded(self) -> bool:
         return self._last_late - self._first_late >= _OVERLOAD_SECONDS
 
-    def record_prompt_response(self) -> None:
-        self._prompt_at = now()
+    def record_progress(self) -> None:
+        self._progress_at = now()
         self._forget()
 
     def record_late_handshake(self, began: float) -> None:
-        if began < self._prompt_at:
+        if began < self._progress_at:
             return
         self._forget_if_quiet()
         self._last_late = now()
