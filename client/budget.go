@@ -75,13 +75,10 @@ func (b *budget) await(ctx context.Context) bool {
 // recordResponse returns a part of a token if the request was answered promptly. A busy client of
 // a healthy cluster thus has its whole budget for the next failure.
 func (b *budget) recordResponse(sent time.Time) {
+	b.redials.recordProgress()
 	now := time.Since(b.began)
 	isPrompt := now-sent.Sub(b.began) < b.stall
-	if !isPrompt {
-		return
-	}
-	b.redials.recordProgress()
-	if time.Duration(b.fullAt.Load()) > now {
+	if isPrompt && time.Duration(b.fullAt.Load()) > now {
 		b.fullAt.Add(-int64(b.tokenTime() / responsesPerToken))
 	}
 }

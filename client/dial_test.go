@@ -152,7 +152,7 @@ func testRepeatedHandshakesCostTokens(t *testing.T, count, recovering int) {
 
 	members[recovering].failHandshakesAfter(0)
 	expectRenewalWithin(t, c, lease, time.Duration(count)*25*time.Second)
-	if err := renewLikeLock(t, c, lease); err != nil { // its prompt response ends the pauses
+	if err := renewLikeLock(t, c, lease); err != nil { // the client has recovered
 		t.Fatal(err)
 	}
 	if count > 1 {
@@ -233,6 +233,26 @@ func TestRefusedConnectionsEndThePausesOfAnOverload(t *testing.T) {
 		renewForOneMinute()
 		m.start()
 		expectRenewalWithin(t, c, lease, 2*time.Second)
+	})
+}
+
+// A client that gets responses needs its next handshake in time, however many have been late.
+func TestSlowClientMovesToMemberWhoseHandshakesWereLate(t *testing.T) {
+	virtual.Run(t, func(t *testing.T) {
+		members, c, lease := connectToBusyMembers(t, 2)
+		members[0].slowDown(1500 * time.Millisecond)
+		members[1].failHandshakesAfter(5 * time.Second)
+		dials := delayDials(members, func(int64) time.Duration { return 0 })
+		for began := time.Now(); dials.Load() < 5 && time.Since(began) < 5*time.Minute; {
+			if err := renewLikeLock(t, c, lease); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(2 * time.Second)
+		}
+		members[1].failHandshakesAfter(0)
+		time.Sleep(5 * time.Second) // until the last handshake has failed
+		members[0].silence()
+		expectRenewalWithin(t, c, lease, 4600*time.Millisecond)
 	})
 }
 

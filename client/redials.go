@@ -20,7 +20,7 @@ const (
 
 // redials spaces repeated handshakes during an overload, which begins when handshakes have been
 // late for some time without progress. A handshake is late if it times out although TCP has
-// connected, and progress is a finished handshake or a prompt response. One handshake per token can
+// connected, and progress is a finished handshake or any response. One handshake per token can
 // be the load that keeps a cluster from finishing any.
 type redials struct {
 	stall      time.Duration

@@ -170,6 +170,7 @@ func (r *renewal) sendCopy(slow, e *endpoint) {
 	if !isDecisive || !r.ofCopy.CompareAndSwap(nil, &renewalResult{response: response, err: err}) {
 		return
 	}
+	r.client.budget.redials.recordProgress()
 	if e != slow {
 		r.client.overtake(slow, e)
 	}

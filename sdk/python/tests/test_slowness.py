@@ -64,7 +64,7 @@ class Tokens(unittest.TestCase):
         self.assertEqual([redials.ask_for_turn(a), redials.ask_for_turn(b)], [20, 20])
         clock.return_value += 20
         redials.record(a)
-        self.assertEqual([redials.ask_for_turn(a), redials.ask_for_turn(b)], [40, 20])
+        self.assertEqual([redials.ask_for_turn(a), redials.ask_for_turn(b)], [30, 20])
         clock.return_value += 30
         self.assertEqual([redials.ask_for_turn(a), redials.ask_for_turn(b)], [0, 0])
 
@@ -242,7 +242,7 @@ class Slowness(Cluster):
             self.assertEqual(handshakes.call_count, 1)
         await self.renew()
 
-    async def test_late_handshakes_delay_the_next_until_a_prompt_response(self) -> None:
+    async def test_late_handshakes_delay_the_next_until_there_is_progress(self) -> None:
         self.enterContext(mock.patch("concord._redials._OVERLOAD_SECONDS", 1))
         accepted = []
 
@@ -263,7 +263,7 @@ class Slowness(Cluster):
         delayed = asyncio.create_task(failover.pool.take(attempt))
         await settle()
         self.assertEqual(len(accepted), 2)
-        failover.budget.record_prompt_response()
+        failover.budget.record_progress()
         with self.assertRaises(concord.ConcordError):
             await asyncio.wait_for(delayed, SOON)
         self.assertEqual(len(accepted), 3)

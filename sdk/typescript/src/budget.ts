@@ -39,7 +39,6 @@ export class Budget {
 
   recordPromptResponse(): void {
     this.#add(tokensPerResponse);
-    this.recordProgress();
   }
 
   recordProgress(): void {

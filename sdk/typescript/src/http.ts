@@ -57,6 +57,7 @@ export class Connections {
     const head = new Promise<IncomingMessage>((resolve, reject) => outgoing.on('response', resolve).on('error', reject).end(content));
     const sentAt = performance.now();
     const response = new Response(await receive(head, attempt), attempt);
+    this.#budget.recordProgress();
     if (performance.now() - sentAt < promptMs) {
       this.#budget.recordPromptResponse();
       endpoint.pool.forgive();

@@ -1,6 +1,6 @@
 // Spaces repeated handshakes during an overload, which begins when handshakes have been late for
 // some time without progress. A handshake is late if it times out although TCP has connected, and
-// progress is a finished handshake or a prompt response. One handshake per token can be the load
+// progress is a finished handshake or any response. One handshake per token can be the load
 // that keeps a cluster from finishing any.
 
 /** A proxy that has not yet noticed the failure of one member makes handshakes late for less. */
@@ -46,7 +46,7 @@ export class Redials {
     const own = this.#turns.get(pool) ?? -Infinity;
     this.#turns.set(pool, own);
     const due = Math.max(this.#lastRedial + pauseMs, own + this.#turns.size * pauseMs);
-    return Math.max(0, due - performance.now());
+    return Math.max(0, Math.min(due, this.#quietAt()) - performance.now());
   }
 
   record(pool: object): void {
@@ -54,8 +54,12 @@ export class Redials {
     if (this.isOverloaded) this.#turns.set(pool, this.#lastRedial);
   }
 
+  #quietAt(): number {
+    return Math.max(this.#lastLate, this.#lastRedial) + quietMs;
+  }
+
   #forgetIfQuiet(): void {
-    if (performance.now() - Math.max(this.#lastLate, this.#lastRedial) >= quietMs) this.#forget();
+    if (performance.now() >= this.#quietAt()) this.#forget();
   }
 
   #forget(): void {

@@ -201,7 +201,7 @@ test('a handshake after a late failure costs a token', async (t) => {
   assert.deepEqual([await tokensAfter(1100), await tokensAfter(0)], [0, 1]);
 });
 
-test('late handshakes delay the next until a prompt response', async (t) => {
+test('late handshakes delay the next until there is progress', async (t) => {
   const server = createServer((socket) => setTimeout(() => socket.destroy(), 1100)).listen(0, '127.0.0.1');
   t.after(() => server.close());
   await once(server, 'listening');
@@ -217,7 +217,7 @@ test('late handshakes delay the next until a prompt response', async (t) => {
     await fail();
     const last = fail();
     const before = counted.mock.callCount();
-    budget.recordPromptResponse();
+    budget.recordProgress();
     await sleep(0);
     const after = counted.mock.callCount();
     await last;
@@ -262,7 +262,7 @@ test('endpoints take turns in an overload', (t) => {
   assert.deepEqual([redials.askForTurn(a), redials.askForTurn(b)], [20_000, 20_000]);
   now += 20_000;
   redials.record(a);
-  assert.deepEqual([redials.askForTurn(a), redials.askForTurn(b)], [40_000, 20_000]);
+  assert.deepEqual([redials.askForTurn(a), redials.askForTurn(b)], [30_000, 20_000]);
   now += 30_000;
   assert.deepEqual([redials.askForTurn(a), redials.askForTurn(b)], [0, 0]);
 });

@@ -42,7 +42,6 @@ class Budget:
 
     def record_prompt_response(self) -> None:
         self._add(_TOKENS_PER_RESPONSE)
-        self.record_progress()
 
     def record_progress(self) -> None:
         if self.redials.is_overloaded:

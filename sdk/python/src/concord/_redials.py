@@ -1,7 +1,7 @@
 """Spaces repeated handshakes during an overload.
 
 An overload begins when handshakes have been late for some time without progress. A handshake is late if it times out
-although TCP has connected, and progress is a finished handshake or a prompt response. One handshake per token can be the
+although TCP has connected, and progress is a finished handshake or any response. One handshake per token can be the
 load that keeps a cluster from finishing any.
 """
 
@@ -46,15 +46,18 @@ class Redials:
             return 0
         own = self._turns.setdefault(endpoint, -math.inf)
         due = max(self._last_redial + _PAUSE_SECONDS, own + len(self._turns) * _PAUSE_SECONDS)
-        return max(0, due - now())
+        return max(0, min(due, self._quiet_at()) - now())
 
     def record(self, endpoint: Endpoint) -> None:
         self._last_redial = now()
         if self.is_overloaded:
             self._turns[endpoint] = self._last_redial
 
+    def _quiet_at(self) -> float:
+        return max(self._last_late, self._last_redial) + _QUIET_SECONDS
+
     def _forget_if_quiet(self) -> None:
-        if now() - max(self._last_late, self._last_redial) >= _QUIET_SECONDS:
+        if now() >= self._quiet_at():
             self._forget()
 
     def _forget(self) -> None:

@@ -295,6 +295,7 @@ class Transport:
         attempt.status = response.status_code
         attempt.delay = 0
         attempt.retry_at = now() + _retry_after(response)
+        self.failover.budget.record_progress()
         if now() - attempt.progressed_at < PROMPT_SECONDS:
             self.failover.budget.record_prompt_response()
             self.failover.pool.forgive(attempt.endpoint)
