@@ -30,8 +30,8 @@ type dialAttempt struct {
 
 // beginAttempt waits until the client may connect to e. If the last attempt has timed out, that
 // needs a token, and isNeeded must report that a call wants the connection. The wait leaves half of
-// the time to the attempt.
-func (e *endpoint) beginAttempt(ctx context.Context, isNeeded func() bool) (*dialAttempt, error) {
+// the time to the attempt. servesRenewals says whether a renewal can depend on the connection.
+func (e *endpoint) beginAttempt(ctx context.Context, servesRenewals bool, isNeeded func() bool) (*dialAttempt, error) {
 	c := e.client
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.handshakeTimeout/2)
 	defer cancel()
@@ -40,7 +40,7 @@ func (e *endpoint) beginAttempt(ctx context.Context, isNeeded func() bool) (*dia
 			return nil, errNoToken
 		}
 	}
-	if !c.payForRedial(ctx, e) {
+	if !c.payForRedial(ctx, e, servesRenewals) {
 		return nil, errNoToken
 	}
 	return &dialAttempt{endpoint: e, began: time.Now()}, nil
@@ -50,7 +50,7 @@ func (e *endpoint) beginAttempt(ctx context.Context, isNeeded func() bool) (*dia
 func (c *connection) openSocket(ctx context.Context, e *endpoint, timeout time.Duration) (net.Conn, error) {
 	// After a failure, gRPC dials by itself, and calls fail at once instead of waiting.
 	ended := e.endedCalls.Load()
-	a, err := e.beginAttempt(ctx, func() bool {
+	a, err := e.beginAttempt(ctx, true, func() bool {
 		return c.GetState() != connectivity.TransientFailure || e.endedCalls.Load() != ended
 	})
 	c.isPostponed.Store(err != nil)
@@ -111,11 +111,18 @@ func (c *connection) runningAttempt() *dialAttempt {
 
 // payForRedial waits for a token if the last attempt to connect to e has timed out. It returns
 // false if ctx ends first.
-func (c *Client) payForRedial(ctx context.Context, e *endpoint) bool {
+func (c *Client) payForRedial(ctx context.Context, e *endpoint, servesRenewals bool) bool {
 	e.waitingDials.Add(1)
 	defer e.waitingDials.Add(-1)
+	pay := c.budget.take
+	if servesRenewals {
+		pay = c.takeForConnection
+		e.waitingRenewalDials.Add(1)
+		defer e.waitingRenewalDials.Add(-1)
+	}
 	for since := e.dialTimedOut.Load(); since != nil; since = e.dialTimedOut.Load() {
-		if !c.hasOlderDial(*since) && c.budget.redials.permit(e, c.takeForConnection) {
+		isUrgent := servesRenewals && c.isRenewing()
+		if !c.hasOlderDial(*since, isUrgent) && c.budget.redials.permit(e, pay) {
 			var unpaid *time.Time
 			if c.budget.redials.isTakingTurns() { // a turn is for one of HTTP's concurrent handshakes
 				unpaid = new(time.Now())
@@ -131,11 +138,16 @@ func (c *Client) payForRedial(ctx context.Context, e *endpoint) bool {
 }
 
 // hasOlderDial reports whether an endpoint has been waiting for a token since before the given
-// time. It goes first, or two members that keep failing could hide a third that works.
-func (c *Client) hasOlderDial(than time.Time) bool {
+// time. It goes first, or two members that keep failing could hide a third that works. An urgent
+// attempt yields only to those that can use the tokens of renewals too.
+func (c *Client) hasOlderDial(than time.Time, isUrgent bool) bool {
 	return slices.ContainsFunc(c.endpoints(), func(e *endpoint) bool {
 		since := e.dialTimedOut.Load()
-		return since != nil && since.Before(than) && e.waitingDials.Load() > 0
+		waiting := e.waitingDials.Load()
+		if isUrgent {
+			waiting = e.waitingRenewalDials.Load()
+		}
+		return since != nil && since.Before(than) && waiting > 0
 	})
 }
 

@@ -67,9 +67,11 @@ type endpoint struct {
 	openCopy  atomic.Pointer[renewal]       // the renewal whose copy waits here, or nil
 
 	// dialTimedOut is the time at which an attempt to connect has timed out. It is nil if the next
-	// attempt is free or paid. waitingDials counts the attempts that wait for their token.
-	dialTimedOut atomic.Pointer[time.Time]
-	waitingDials atomic.Int64
+	// attempt is free or paid. waitingDials counts the attempts that wait for their token, and
+	// waitingRenewalDials those of them on which a renewal can depend.
+	dialTimedOut        atomic.Pointer[time.Time]
+	waitingDials        atomic.Int64
+	waitingRenewalDials atomic.Int64
 
 	// dialError is the error of the last attempt to connect, or nil. notSentReason is
 	// the reason why the last call was not sent, or nil if it was sent.

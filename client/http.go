@@ -184,7 +184,8 @@ func (e *endpoint) dialHTTP(ctx context.Context, cfg *Config, secure bool) (net.
 	defer cancel()
 	stopLimit := limitHandshake(ctx, cfg.DialTimeout, errNoSocket)
 	defer stopLimit()
-	attempt, err := e.beginAttempt(ctx, func() bool { return true })
+	isLogin := ctx.Value(anonymousKey{}) != nil
+	attempt, err := e.beginAttempt(ctx, isLogin, func() bool { return true })
 	if err != nil {
 		return nil, err
 	}

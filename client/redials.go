@@ -14,7 +14,7 @@ const (
 	// pauseStalls is the time between two repeated handshakes during an overload.
 	pauseStalls = 20
 	// quietStalls is the time without a handshake after which the client forgets an overload. The
-	// first endpoint would otherwise get each turn of a client that calls rarely.
+	// endpoint whose turn it is may no longer ask.
 	quietStalls = 30
 )
 
@@ -87,9 +87,12 @@ func (r *redials) askForTurn(e *endpoint) bool {
 	if _, hasAsked := r.turns[e]; !hasAsked {
 		r.turns[e] = time.Time{}
 	}
-	pause := pauseStalls * r.stall
-	round := time.Duration(len(r.turns)) * pause
-	return time.Since(r.lastRedial) >= pause && time.Since(r.turns[e]) >= round
+	for _, other := range r.turns {
+		if other.Before(r.turns[e]) {
+			return false
+		}
+	}
+	return time.Since(r.lastRedial) >= pauseStalls*r.stall
 }
 
 func (r *redials) forgetOld() {

@@ -7,8 +7,8 @@
 const overloadMs = 10_000;
 const pauseMs = 20_000;
 /**
- * The time without a handshake after which the client forgets an overload. The first endpoint would
- * otherwise get each turn of a client that calls rarely.
+ * The time without a handshake after which the client forgets an overload. The endpoint whose turn
+ * it is may no longer ask.
  */
 const quietMs = 30_000;
 
@@ -37,16 +37,17 @@ export class Redials {
   }
 
   /**
-   * Returns the time until the turn, or 0. Without turns, a member that keeps failing could hide
-   * one that works.
+   * Returns the time until the next try, or 0. Without turns, a member that keeps failing could
+   * hide one that works.
    */
   askForTurn(pool: object): number {
     this.#forgetIfQuiet();
     if (!this.isOverloaded) return 0;
     const own = this.#turns.get(pool) ?? -Infinity;
     this.#turns.set(pool, own);
-    const due = Math.max(this.#lastRedial + pauseMs, own + this.#turns.size * pauseMs);
-    return Math.max(0, Math.min(due, this.#quietAt()) - performance.now());
+    const isNext = own === Math.min(...this.#turns.values());
+    const due = isNext ? this.#lastRedial + pauseMs : this.#quietAt();
+    return Math.max(0, due - performance.now());
   }
 
   record(pool: object): void {

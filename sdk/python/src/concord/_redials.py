@@ -14,7 +14,7 @@ _OVERLOAD_SECONDS = 10.0
 """A proxy that has not yet noticed the failure of one member makes handshakes late for a shorter time."""
 _PAUSE_SECONDS = 20.0
 _QUIET_SECONDS = 30.0
-"""Without a handshake, the client then forgets an overload. Or its first endpoint could get each turn of rare calls."""
+"""Without a handshake, the client then forgets an overload. The endpoint whose turn it is may no longer ask."""
 
 
 class Redials:
@@ -40,13 +40,14 @@ class Redials:
         self._first_late = min(self._first_late, self._last_late)
 
     def ask_for_turn(self, endpoint: Endpoint) -> float:
-        """Return the seconds until the turn, or 0. Without turns, a member that keeps failing could hide one that works."""
+        """Return the seconds until the next try, or 0. Without turns, a member that keeps failing could hide one that works."""
         self._forget_if_quiet()
         if not self.is_overloaded:
             return 0
         own = self._turns.setdefault(endpoint, -math.inf)
-        due = max(self._last_redial + _PAUSE_SECONDS, own + len(self._turns) * _PAUSE_SECONDS)
-        return max(0, min(due, self._quiet_at()) - now())
+        is_next = own == min(self._turns.values())
+        due = self._last_redial + _PAUSE_SECONDS if is_next else self._quiet_at()
+        return max(0, due - now())
 
     def record(self, endpoint: Endpoint) -> None:
         self._last_redial = now()
