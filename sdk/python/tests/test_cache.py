@@ -139,6 +139,14 @@ class Cache(Case):
             until(lambda: "up to date again" in logs.output[-1])
         self.assertEqual(self.saved().settings, {"port": "2"})
 
+    def test_close_waits_for_a_save(self) -> None:
+        config = self.client.config(self.prefix, cache=self.path)
+        flush = self.enterContext(mock.patch("os.fsync", side_effect=lambda _: time.sleep(0.3)))
+        self.client.put(f"{self.prefix}port", "2")
+        until(lambda: flush.called)
+        config.close()
+        self.assertEqual((list(self.directory.iterdir()), self.saved().settings), ([self.path], {"port": "2"}))
+
     def test_profile_of_another_cluster(self) -> None:
         self.save()
         _, profile = self.outage(cluster_id="1")

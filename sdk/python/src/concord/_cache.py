@@ -1,5 +1,6 @@
 """Decides when a configuration starts from its cache, and when the cache is saved or erased. A failure of the file is only logged."""
 
+import asyncio
 import hashlib
 import math
 import os
@@ -201,6 +202,7 @@ class Cache:
 
     async def _on_disk(self, operation: Callable[[], T]) -> T:
         """Wait a limited time for an operation. One that takes longer continues, and all others fail until its end."""
+        loop, ended = asyncio.get_running_loop(), asyncio.Event()
 
         def run() -> T:
             self._busy_pid = os.getpid()
@@ -208,11 +210,18 @@ class Cache:
                 return operation()
             finally:
                 self._busy_pid = None
+                with suppress(RuntimeError):  # the loop is closed
+                    loop.call_soon_threadsafe(ended.set)
 
         if self._busy_pid != os.getpid():
             with suppress(TimeoutError):
-                async with time_limit(_DISK_SECONDS):
-                    return await in_thread(run)
+                async with time_limit(_DISK_SECONDS) as limit:
+                    try:
+                        return await in_thread(run)
+                    except asyncio.CancelledError:
+                        if not limit.expired():
+                            await ended.wait()  # an exit after the close would leave a temporary file
+                        raise
         raise TimeoutError("the disk does not respond")
 
     async def _credential(self, transport: Transport) -> str:
