@@ -65,7 +65,11 @@ class Tokens(unittest.TestCase):
         clock.return_value += 20
         redials.record(a)
         self.assertEqual([redials.ask_for_turn(a), redials.ask_for_turn(b)], [30, 20])
-        clock.return_value += 30
+        clock.return_value += 25
+        redials.record_late_handshake(clock.return_value)
+        clock.return_value += 25
+        self.assertEqual([redials.ask_for_turn(a), redials.ask_for_turn(b)], [5, 0])
+        clock.return_value += 5
         self.assertEqual([redials.ask_for_turn(a), redials.ask_for_turn(b)], [0, 0])
 
     def test_refill_and_reserve(self) -> None:

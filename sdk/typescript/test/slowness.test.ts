@@ -263,7 +263,10 @@ test('endpoints take turns in an overload', (t) => {
   now += 20_000;
   redials.record(a);
   assert.deepEqual([redials.askForTurn(a), redials.askForTurn(b)], [30_000, 20_000]);
-  now += 30_000;
+  fail(now, now + 25_000);
+  now += 25_000;
+  assert.deepEqual([redials.askForTurn(a), redials.askForTurn(b)], [5000, 0]);
+  now += 5000;
   assert.deepEqual([redials.askForTurn(a), redials.askForTurn(b)], [0, 0]);
 });
 
