@@ -48,6 +48,12 @@ async def settle() -> None:
     await asyncio.sleep(8 * PATIENCE)
 
 
+class Clock(unittest.TestCase):
+    def test_python_that_was_built_without_the_name_of_the_clock(self) -> None:
+        program = "import time; vars(time).pop('CLOCK_BOOTTIME', 0); import concord._time; print(concord._time.now())"
+        self.assertAlmostEqual(float(subprocess.check_output([sys.executable, "-c", program])), now(), delta=LONG)
+
+
 class Tokens(unittest.TestCase):
     def test_endpoints_take_turns_in_an_overload(self) -> None:
         clock = self.enterContext(mock.patch("concord._redials.now", return_value=1))

@@ -7,11 +7,14 @@ import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 
+_CLOCK_BOOTTIME = 7
+"""The number is the same on each Linux. Some builds of Python lack the name, such as conda-forge's 3.11.0."""
+
 
 def now() -> float:
     """Read a monotonic clock. On Linux, it also runs while the machine is suspended."""
     if sys.platform == "linux":
-        return time.clock_gettime(time.CLOCK_BOOTTIME)
+        return time.clock_gettime(_CLOCK_BOOTTIME)
     return time.monotonic()
 
 
