@@ -111,8 +111,8 @@ func Watch(ctx context.Context, s kv.Store, name string, level ...kv.ReadLevel) 
 			if reflect.DeepEqual(last, next) {
 				continue
 			}
-			last = next
-			if ctx.Err() != nil || !yield(last.clone(), nil) {
+			last.copyFrom(next) // the caller may change the lists of next
+			if ctx.Err() != nil || !yield(next, nil) {
 				return
 			}
 			retry.SleepWhileOpen(ctx, s, time.Duration(len(last.Instances)+len(last.Crashed))*pausePerInstance)
@@ -123,9 +123,15 @@ func Watch(ctx context.Context, s kv.Store, name string, level ...kv.ReadLevel) 
 	}
 }
 
-func (s Service) clone() Service {
-	s.Instances, s.Crashed = slices.Clone(s.Instances), slices.Clone(s.Crashed)
-	return s
+// copyFrom makes s deeply equal to other. It reuses the memory of the instances of s, because a
+// large service would otherwise leave a second list as garbage with each change.
+func (s *Service) copyFrom(other Service) {
+	instances := s.Instances[:0]
+	if instances == nil {
+		instances = []Instance{} // as from [Catalog.Service]
+	}
+	*s = other
+	s.Instances, s.Crashed = append(instances, other.Instances...), slices.Clone(other.Crashed)
 }
 
 // halved reports whether a service has just lost over half of its healthy instances. This is an
