@@ -47,3 +47,10 @@ func (g cpuGroup) enter(cmd *exec.Cmd) {
 	cmd.Path = "/bin/sh"
 	cmd.Args = slices.Concat([]string{"sh", "-c", `echo $$ >"$0/cgroup.procs" && exec "$@"`, string(g)}, cmd.Args)
 }
+
+// lowerPriority makes a command run with a niceness, and with the same process ID. Real machines
+// do not wait for each other's CPU time, so a shortage should slow the members, not the clients.
+func lowerPriority(cmd *exec.Cmd, niceness int) {
+	cmd.Path = "/bin/sh"
+	cmd.Args = slices.Concat([]string{"sh", "-c", `exec nice -n "$0" "$@"`, fmt.Sprint(niceness)}, cmd.Args)
+}

@@ -38,6 +38,7 @@ type settings struct {
 	memoryLimit string
 	memberFlags string
 	memberCores int
+	memberNice  int
 	slowdown    int
 	workers     int
 	pace        int
@@ -59,6 +60,8 @@ func main() {
 	flag.StringVar(&s.memberFlags, "member-flags", "", "further flags of each Concord member, separated by spaces")
 	flag.IntVar(&s.memberCores, "member-cores", 0, "limit each member to this number of cores with a cgroup, which needs root; "+
 		"with -slowdown, a core is that share of a real one")
+	flag.IntVar(&s.memberNice, "member-nice", 5, "niceness of the members without -member-cores; "+
+		"with 0, the one process of all clients runs short of CPU time before they do")
 	flag.IntVar(&s.slowdown, "slowdown", 1, "build the members and the clients with clocks that are this many times slower; "+
 		"all durations and rates then refer to these clocks, and -binary is ignored")
 	flag.IntVar(&s.workers, "workers", 0, "spread Concord's clients over this many further processes, each with its own limit of open files")

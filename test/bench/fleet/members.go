@@ -52,7 +52,7 @@ func newMembers(s *settings, name string) (*members, error) {
 	return c, nil
 }
 
-// configure sets the environment and the cgroup of a member.
+// configure sets the environment of a member, and its cgroup or its priority.
 func (c *members) configure(m *cluster.Member) (err error) {
 	s := c.settings
 	env := os.Environ()
@@ -71,6 +71,8 @@ func (c *members) configure(m *cluster.Member) (err error) {
 		cmd.Env = env
 		if group != "" {
 			group.enter(cmd)
+		} else {
+			lowerPriority(cmd, s.memberNice)
 		}
 	}
 	return nil
