@@ -10,7 +10,8 @@ import sys
 import tempfile
 import threading
 import time
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -145,6 +146,30 @@ class Cache(Case):
         self.client.put(f"{self.prefix}port", "2")
         until(lambda: flush.called)
         config.close()
+        self.assertEqual((list(self.directory.iterdir()), self.saved().settings), ([self.path], {"port": "2"}))
+
+    def test_second_close_waits_for_a_save(self) -> None:
+        config = self.client.config(self.prefix, cache=self.path)
+        self.close_during_a_save(config, config.close)
+
+    def test_client_waits_for_the_save_of_a_closing_config(self) -> None:
+        client = self.enterContext(concord.Client(timeout=LONG))
+        self.close_during_a_save(client.config(self.prefix, cache=self.path), client.close)
+
+    def close_during_a_save(self, config: concord.Live[Any], second_close: Callable[[], None]) -> None:
+        released = threading.Event()
+        pool = self.enterContext(ThreadPoolExecutor())
+        self.addCleanup(released.set)
+        flush = self.enterContext(mock.patch("os.fsync", side_effect=lambda _: released.wait(LONG)))
+        self.client.put(f"{self.prefix}port", "2")
+        until(lambda: flush.called)
+        first = pool.submit(config.close)
+        until(lambda: isinstance(config.error, concord.ClosedError))
+        second = pool.submit(second_close)
+        self.assertFalse(wait([first, second], timeout=0.5).done, "a close has returned during the save")
+        released.set()
+        first.result(LONG)
+        second.result(LONG)
         self.assertEqual((list(self.directory.iterdir()), self.saved().settings), ([self.path], {"port": "2"}))
 
     def test_profile_of_another_cluster(self) -> None:

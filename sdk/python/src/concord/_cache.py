@@ -219,8 +219,10 @@ class Cache:
                     try:
                         return await in_thread(run)
                     except asyncio.CancelledError:
-                        if not limit.expired():
-                            await ended.wait()  # an exit after the close would leave a temporary file
+                        # An exit after the close would leave a temporary file.
+                        while not (ended.is_set() or limit.expired()):
+                            with suppress(asyncio.CancelledError):  # each close cancels the task
+                                await ended.wait()
                         raise
         raise TimeoutError("the disk does not respond")
 

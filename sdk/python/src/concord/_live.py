@@ -71,12 +71,12 @@ class AsyncLive(Resource, Generic[T]):
     async def close(self) -> None:
         """Stop the updates, and end all iterations."""
         self._closed = True
-        self._transport.resources.discard(self)
         self._changed.set()
         self._stream.close()
         self._task.cancel()
         await asyncio.wait([self._task])
         await self._reporter.close()
+        self._transport.resources.discard(self)  # not earlier: a close of the client must also wait
 
     async def __aiter__(self) -> AsyncIterator[T]:
         while not self._closed:
