@@ -123,15 +123,16 @@ func Watch(ctx context.Context, s kv.Store, name string, level ...kv.ReadLevel) 
 	}
 }
 
-// copyFrom makes s deeply equal to other. It reuses the memory of the instances of s, because a
-// large service would otherwise leave a second list as garbage with each change.
+// copyFrom makes s deeply equal to other, with lists of its own. It reuses the memory of the
+// instances, because each change of a large service would otherwise leave a second list as garbage.
 func (s *Service) copyFrom(other Service) {
 	instances := s.Instances[:0]
-	if instances == nil {
-		instances = []Instance{} // as from [Catalog.Service]
+	if instances == nil || cap(instances) > 2*len(other.Instances) {
+		instances = []Instance{} // not nil, as from [Catalog.Service]
 	}
 	*s = other
-	s.Instances, s.Crashed = append(instances, other.Instances...), slices.Clone(other.Crashed)
+	s.Instances = append(instances, other.Instances...)
+	s.Invalid, s.Stopped, s.Crashed = slices.Clone(other.Invalid), slices.Clone(other.Stopped), slices.Clone(other.Crashed)
 }
 
 // halved reports whether a service has just lost over half of its healthy instances. This is an

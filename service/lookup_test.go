@@ -50,3 +50,26 @@ func TestResultsOfWatchBelongToTheCaller(t *testing.T) {
 		}
 	})
 }
+
+func TestCallerMayReorderStoppedInstances(t *testing.T) {
+	onCluster(t, 1, func(t *testing.T, c *concordtest.Cluster) {
+		s := c.Node(0)
+		put(t, s, time.Minute, 1, 2)
+		put(t, s, time.Hour, 3, 4, 5)
+		must(t, service.Disable(t.Context(), s, "web", "1", "repair"))
+		must(t, service.Disable(t.Context(), s, "web", "2", "repair"))
+		after(2 * time.Minute)
+		ctx, stop := context.WithTimeout(t.Context(), time.Minute)
+		defer stop()
+		var stopped []int
+		for result, err := range service.Watch(ctx, s, "web") {
+			must(t, err)
+			slices.Reverse(result.Stopped)
+			stopped = append(stopped, len(result.Stopped))
+			put(t, s, time.Hour, 3) // changes the key, but not the instance
+		}
+		if !slices.Equal(stopped, []int{2}) {
+			t.Errorf("the results have %v stopped instances, want one result with 2", stopped)
+		}
+	})
+}
