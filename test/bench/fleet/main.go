@@ -123,6 +123,9 @@ func (s *settings) run(ctx context.Context) error {
 	if s.slowdown > 1 {
 		fmt.Printf("- All clocks were %d times slower. Durations, rates and cores refer to them.\n", s.slowdown)
 	}
+	if s.memberCores == 0 {
+		fmt.Printf("- The members ran with the niceness %d.\n", s.memberNice)
+	}
 	if s.profiles != "" {
 		stop, err := profileClients(s.profiles)
 		if err != nil {
