@@ -37,7 +37,7 @@ generate: proto ## write all generated files
 proto: ## generate the Go code and descriptors from api/*.proto
 	go -C tools generate ./protogen
 
-console-bundle: ## bundle the web console after a change in internal/server/console/ui or tools/console (needs Node.js 20)
+console-bundle: ## bundle the web console after a change in internal/server/console/ui or tools/console (needs Node.js 26)
 	npm --prefix tools/console ci --no-audit --no-fund
 	npm --prefix tools/console run bundle
 

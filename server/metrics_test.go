@@ -101,7 +101,7 @@ func TestMetrics(t *testing.T) {
 		"etcd_mvcc_delete_total":                                             3,
 		"etcd_server_quota_backend_bytes":                                    1 << 31,
 		"etcd_server_health_success":                                         1,
-		`etcd_server_version{server_version="3.7.3"}`:                        1,
+		`etcd_server_version{server_version="3.7.5"}`:                        1,
 		`etcd_cluster_version{cluster_version="3.7"}`:                        1,
 		`etcd_server_id{server_id="1"}`:                                      1,
 		`etcd_disk_wal_fsync_duration_seconds_bucket{le="0.001"}`:            3,

@@ -140,7 +140,7 @@ func checkGRPCAndHTTP(t *testing.T, conn *grpc.ClientConn, web *http.Client, bas
 		t.Errorf("health: %v, %v", h, err)
 	}
 	code, body := fetch(t, web, base+"/version")
-	if code != 200 || body != `{"etcdserver":"3.7.3","etcdcluster":"3.7.0","storage":"3.7.0"}` {
+	if code != 200 || body != `{"etcdserver":"3.7.5","etcdcluster":"3.7.0","storage":"3.7.0"}` {
 		t.Errorf("version: %d %s", code, body)
 	}
 }

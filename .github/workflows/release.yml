@@ -27,7 +27,7 @@ jobs:
           go-version-file: go.mod
       - uses: actions/setup-node@v5
         with:
-          node-version: 20
+          node-version: 26
       - run: make packages
       - uses: actions/upload-artifact@v4
         with:

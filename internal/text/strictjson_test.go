@@ -2,12 +2,11 @@ package text_test
 
 import (
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"reflect"
 	"strings"
 	"testing"
-
-	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/concord-kv/concord/internal/text/strictjson"
 	"github.com/concord-kv/concord/test/harness/cost"

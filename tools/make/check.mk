@@ -30,13 +30,13 @@ newest-grpc: ## test the server with the newest release of gRPC, in a copy of th
 openapi: ## validate requests and responses against api/openapi.yaml (downloads a validator)
 	go -C test/compat/openapi test -count=1 .
 
-sdk: ## check, test and install the libraries for Python and TypeScript, and run the short form of the campaign clients (needs Node.js 20)
+sdk: ## check, test and install the libraries for Python and TypeScript, and run the short form of the campaign clients (needs Node.js 26)
 	.ci/sdk
 
 eventsource: ## test event streams with Chromium while the leader is killed (as root, it installs Chromium)
 	go -C test/programs run ./eventsource
 
-console: browser-tools ## test the web console in Chromium, with axe-core, nginx and killed members; SCREENSHOTS=DIR saves pictures (needs Node.js 20)
+console: browser-tools ## test the web console in Chromium, with axe-core, nginx and killed members; SCREENSHOTS=DIR saves pictures (needs Node.js 26)
 	node --test --test-concurrency=1 test/browser/*.test.js
 
 telemetry: ## test the alert rules and the dashboard (installs Debian's prometheus, which needs root)

@@ -50,7 +50,7 @@ FOREIGN = go -C test/compat test ./foreign -count=1 -v -timeout 30m -run
 kube-apiserver: ## run kube-apiserver on etcd and on clusters of one and three members, and three kube-apiservers on one store, also with TLS (the first build takes long)
 	$(FOREIGN) TestKubeAPI -timeout 90m
 
-npm: ## run the npm client etcd3 on etcd and on clusters of one and three members (needs npm and Node 20.14)
+npm: ## run the npm client etcd3 on etcd and on clusters of one and three members (needs npm and Node.js 26)
 	$(FOREIGN) TestNpm
 
 PYTHON_PACKAGES = python3-etcd3 python3-etcd3gw

@@ -31,7 +31,7 @@ var libraryTime = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)
 func libraries(out string) ([]string, error) {
 	python, pythonErr := wheel(out)
 	if _, err := exec.LookPath("npm"); err != nil { // the packages for servers need only Go
-		fmt.Println("warning: the npm archive is omitted, because it needs Node.js 20")
+		fmt.Println("warning: the npm archive is omitted, because it needs Node.js 26")
 		return []string{python}, pythonErr
 	}
 	typescript, typescriptErr := npmArchive(out)
@@ -137,7 +137,7 @@ func npmArchive(out string) (string, error) {
 		cmd := exec.Command("npm", args...)
 		cmd.Dir = typescriptDir
 		if output, err := cmd.CombinedOutput(); err != nil {
-			return "", fmt.Errorf("compile the TypeScript library, which needs Node.js 20: %w\n%s", err, output)
+			return "", fmt.Errorf("compile the TypeScript library, which needs Node.js 26: %w\n%s", err, output)
 		}
 	}
 	files := contents{}

@@ -10,7 +10,7 @@ import (
 func TestCheck(t *testing.T) {
 	dir := t.TempDir()
 	for name, text := range map[string]string{
-		"go.mod":    "module example\n\ngo 1.26\n",
+		"go.mod":    "module example\n\ngo 1.27\n",
 		"a.go":      "package a\n\nimport \"syscall\"\n\nfunc F() { _ = syscall.Kill }\n",
 		"b.go":      "//go:build long\n\npackage a\n\nvar _ = missing\n",
 		"a_test.go": "package a\n\nimport \"syscall\"\n\nfunc g() { _ = syscall.SysProcAttr{Pdeathsig: 1} }\n",

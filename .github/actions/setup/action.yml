@@ -9,7 +9,7 @@ runs:
         go-version-file: go.mod
     - uses: actions/setup-node@v5
       with:
-        node-version: 20
+        node-version: 26
     - uses: mamba-org/setup-micromamba@v2
     # In a user namespace, root cannot enter the private directory of another user.
     - run: chmod o+x "$HOME"

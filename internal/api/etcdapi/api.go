@@ -27,7 +27,7 @@ import (
 
 // Version is the etcd version of this API. Clients compare it with the minimum
 // version that they support, so it has the form x.y.z.
-const Version = "3.7.3"
+const Version = "3.7.5"
 
 // maxChunk is the target size of the chunks of a range stream. It is etcd's
 // default request limit, 1.5 MiB.

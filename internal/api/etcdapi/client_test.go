@@ -60,7 +60,7 @@ func newFakeAuthority() *fakeAuthority {
 func callContext(ctx context.Context, pairs ...string) context.Context {
 	return metadata.NewIncomingContext(ctx, metadata.Pairs(append([]string{
 		":authority", "127.0.0.1:2379", "content-type", "application/grpc", "user-agent", "grpc-go/1.82.1",
-		"client-api-version", "3.7.3",
+		"client-api-version", "3.7.5",
 	}, pairs...)...))
 }
 

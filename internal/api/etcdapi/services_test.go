@@ -326,7 +326,7 @@ func TestMaintenance(t *testing.T) {
 	follower := pb.NewMaintenanceClient(serve(t, model(), func() kv.MemberID { return 0xa }, options{}))
 	leader := pb.NewMaintenanceClient(serve(t, model(), leaderID, options{gate: gate.Config{Quota: 9}}))
 	st, err := leader.Status(ctx, &pb.StatusRequest{})
-	if err != nil || st.Version != "3.7.3" || st.StorageVersion != "3.7.0" || st.Leader != 0xb || st.RaftTerm != 7 || st.DbSizeQuota != 9 || len(st.Errors) > 0 {
+	if err != nil || st.Version != "3.7.5" || st.StorageVersion != "3.7.0" || st.Leader != 0xb || st.RaftTerm != 7 || st.DbSizeQuota != 9 || len(st.Errors) > 0 {
 		t.Errorf("status: %v, %v", st, err)
 	}
 	none := pb.NewMaintenanceClient(serve(t, model(), func() kv.MemberID { return 0 }, options{}))

@@ -26,7 +26,7 @@ import (
 )
 
 // etcdVersion is the version of etcd whose flags are supported.
-const etcdVersion = "3.7.3"
+const etcdVersion = "3.7.5"
 
 // CommandArgs returns args without the executable's name. If that name is etcd, the result starts
 // with "etcd", so that the subcommand 'concord etcd' runs.

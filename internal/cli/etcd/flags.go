@@ -42,7 +42,7 @@ const (
 	noRotation      = "Concord does not rotate log files; use a program such as logrotate"
 )
 
-// etcdFlags contains all flags in the help of etcd 3.7.3, and --config-file, with etcd's defaults.
+// etcdFlags contains all flags in the help of etcd 3.7.5, and --config-file, with etcd's defaults.
 var etcdFlags = []etcdFlag{
 	{name: "config-file", usage: "YAML file with all settings; flags and environment variables are then ignored"},
 

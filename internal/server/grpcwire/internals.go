@@ -15,7 +15,7 @@ import (
 // testedVersions lists the minor versions of gRPC with which the tests of this package and of
 // package server have passed. Before you add a version, also run 'make campaign SUITE=limits' with
 // it, and compare the sources that the comments in this package name.
-var testedVersions = []string{"1.85"}
+var testedVersions = []string{"1.86"}
 
 // Internals tracks whether it is safe to rely on gRPC's implementation details. A program that
 // embeds Concord may use a gRPC version that we have not tested.

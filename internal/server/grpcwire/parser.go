@@ -24,7 +24,7 @@ const (
 // These constants estimate gRPC's memory for partly received messages, in bytes. PendingCallMemory
 // covers the goroutine and the headers of a call that waits for its first message. frameOverhead
 // covers the bookkeeping for one HTTP/2 DATA frame, without its buffer.
-// Source: grpc-go 1.85, framer.readDataFrame.
+// Source: grpc-go 1.86, framer.readDataFrame.
 const (
 	PendingCallMemory = 4 << 10
 	frameOverhead     = 128
@@ -40,7 +40,7 @@ func FrameMemory(n int) int64 {
 
 // bufferSize returns the size of the buffer that is allocated for n bytes. Sizes above 1 KiB are
 // rounded up, because the buffer pools offer only a few sizes. See messagePool, and
-// mem.defaultBufferPoolSizeExponents in grpc-go 1.85.
+// mem.defaultBufferPoolSizeExponents in grpc-go 1.86.
 func bufferSize(n int64) int64 {
 	switch {
 	case n <= 1<<10:

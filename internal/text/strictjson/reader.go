@@ -3,9 +3,8 @@ package strictjson
 import (
 	"bytes"
 	"cmp"
+	"encoding/json/jsontext"
 	"fmt"
-
-	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/concord-kv/concord/internal/text/textfile"
 )

@@ -269,7 +269,7 @@ func useMaintenance(t *testing.T, ctx context.Context, c *clientv3.Client) {
 	}
 	for _, endpoint := range c.Endpoints() {
 		s := get[*clientv3.StatusResponse](t)(c.Status(ctx, endpoint))
-		if s.Version != "3.7.3" || s.Leader == 0 || s.RaftAppliedIndex == 0 || s.RaftTerm == 0 || len(s.Errors) != 0 {
+		if s.Version != "3.7.5" || s.Leader == 0 || s.RaftAppliedIndex == 0 || s.RaftTerm == 0 || len(s.Errors) != 0 {
 			t.Fatal(s)
 		}
 		get[*clientv3.DefragmentResponse](t)(c.Defragment(ctx, endpoint))

@@ -17,7 +17,7 @@ import (
 )
 
 // tests is the module that contains etcd's tests.
-const tests = "go.etcd.io/etcd/tests/v3@v3.7.3"
+const tests = "go.etcd.io/etcd/tests/v3@v3.7.5"
 
 // page contains the table that maps etcd's tests to the behaviours.
 const page = "ETCD-TESTS.md"

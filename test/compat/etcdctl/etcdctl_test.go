@@ -114,8 +114,8 @@ var commands = []command{
 	{line: "alarm disarm", want: `^$`},
 	{line: "auth status", want: `(?i)authentication status: false`},
 	{line: "member list", want: `^([0-9a-f]+, started, \w+, http://127.0.0.1:\d+, http://127.0.0.1:\d+, false\n)+$`, own: true},
-	{line: "endpoint status -w json", want: `"version":"3\.7\.3"`, own: true},
-	{line: "endpoint status --cluster", want: `3\.7\.3`, own: true},
+	{line: "endpoint status -w json", want: `"version":"3\.7\.5"`, own: true},
+	{line: "endpoint status --cluster", want: `3\.7\.5`, own: true},
 	{line: "endpoint health --cluster", want: `is healthy`, own: true},
 	{line: "endpoint hashkv --cluster", want: `127.0.0.1:\d+, \d+`, own: true},
 	{line: "defrag --cluster", want: `^(Finished defragmenting.*\n)+$`, own: true},
@@ -204,9 +204,9 @@ func checkHashes(t *testing.T, g *target) {
 
 // moveLeader transfers leadership to the next member and back.
 func moveLeader(t *testing.T, g *target) {
-	leader := regexp.MustCompile(`, ([0-9a-f]+), 3\.7\.3,.*, true, false,`)
+	leader := regexp.MustCompile(`, ([0-9a-f]+), 3\.7\.5,.*, true, false,`)
 	status, _ := g.run(t, "endpoint status --cluster", "")
-	all := regexp.MustCompile(`, ([0-9a-f]+), 3\.7\.3,`).FindAllStringSubmatch(status, -1)
+	all := regexp.MustCompile(`, ([0-9a-f]+), 3\.7\.5,`).FindAllStringSubmatch(status, -1)
 	was := leader.FindStringSubmatch(status)
 	if len(all) != 3 || was == nil {
 		t.Fatalf("%q", status)

@@ -61,7 +61,7 @@ func TestPatroni(t *testing.T) {
 func TestKubeAPI(t *testing.T) {
 	dir := filepath.Join("..", "kubeapi")
 	program := cluster.BuildFor(t, "kube-apiserver", dir, "k8s.io/kubernetes/cmd/kube-apiserver",
-		"-ldflags=-X k8s.io/component-base/version.gitVersion=v1.37.2")
+		"-ldflags=-X k8s.io/component-base/version.gitVersion=v1.37.3")
 	check := func(t *testing.T, c *store) {
 		var addresses []string
 		for range 3 {

@@ -4,7 +4,7 @@
 // custom resources, also while members of the store are killed and restarted. They also
 // check that the logs and metrics of the processes contain no errors of the store.
 //
-// The package is a separate module with the dependencies of Kubernetes 1.37.2. The
+// The package is a separate module with the dependencies of Kubernetes 1.37.3. The
 // tests import only the standard library. make compat SUITE=kube-apiserver sets the
 // environment variables: KUBE_APISERVER is the program, ADDRESSES contains three free
 // addresses, and CA, CERT and KEY are the TLS files.

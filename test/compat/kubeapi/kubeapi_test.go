@@ -27,8 +27,8 @@ func TestKubeAPI(t *testing.T) {
 		s.launch(t)
 	}
 	status, version, err := servers[0].page(t.Context(), "/version")
-	if err != nil || status != http.StatusOK || !strings.Contains(version, `"gitVersion": "v1.37.2"`) {
-		t.Fatalf("not Kubernetes 1.37.2: %d %s, %v", status, version, err)
+	if err != nil || status != http.StatusOK || !strings.Contains(version, `"gitVersion": "v1.37.3"`) {
+		t.Fatalf("not Kubernetes 1.37.3: %d %s, %v", status, version, err)
 	}
 	var windows []window
 	for _, step := range []struct {

@@ -82,7 +82,7 @@ func testFlags(t *testing.T, p programs) {
 func testVersion(t *testing.T, p programs) {
 	for _, flag := range []string{"--version", "-version"} {
 		out, err := exec.CommandContext(t.Context(), p.etcd, flag).Output()
-		if err != nil || !strings.HasPrefix(string(out), "etcd Version: 3.7.3\n") || !strings.Contains(string(out), "\nConcord Version: ") {
+		if err != nil || !strings.HasPrefix(string(out), "etcd Version: 3.7.5\n") || !strings.Contains(string(out), "\nConcord Version: ") {
 			t.Errorf("%s: %q, %v", flag, out, err)
 		}
 	}

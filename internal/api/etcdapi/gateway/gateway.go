@@ -120,8 +120,9 @@ func New(entrance *gate.Gate, limit int64, elements int, limits Limits, log *slo
 	if err != nil {
 		return nil, err
 	}
+	// As in etcd, a header Grpc-Metadata-NAME sets the metadata NAME, such as hasleader.
 	g.mux = runtime.NewServeMux(runtime.WithMarshalerOption(runtime.MIMEWildcard, marshaler), runtime.WithMetadata(connMetadata),
-		runtime.WithErrorHandler(g.writeError))
+		runtime.WithLegacyHeaderMatching(), runtime.WithErrorHandler(g.writeError))
 	return g, errors.Join(g.register(), g.registerLockAndElection())
 }
 

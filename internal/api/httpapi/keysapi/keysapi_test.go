@@ -311,7 +311,7 @@ func TestTxn(t *testing.T) {
 		{"POST /v1/txn", "", `{"then":[{"put":"a","value":"1"},{"put":"a","value":"2"}]}`, 400, "changes a key twice", ""},
 		{"POST /v1/txn", "", `{"if":[{"key":"a"}],"then":[{"get":"a"}]}`, 400, "no comparison", ""},
 		{"POST /v1/txn", "", `{"if":[{"exists":true}],"then":[{"get":"a"}]}`, 400, "the key is missing", ""},
-		{"POST /v1/txn", "", `{"if":[{"key":"a","mod_revision":"2"}]}`, 400, "the field if.mod_revision has a JSON value of the wrong type or range: string", ""},
+		{"POST /v1/txn", "", `{"if":[{"key":"a","mod_revision":"2"}]}`, 400, "the field if.0.mod_revision has a JSON value of the wrong type or range: string", ""},
 		{"POST /v1/txn", "", `{"than":[]}`, 400, "unknown field", ""},
 		{"POST /v1/txn", "", "{\"then\":[{\"put\":\"caf\xe9\",\"value\":\"1\"}]}", 400, "not valid UTF-8", ""},
 		{"POST /v1/txn", "", `{}`, 400, "no operations", ""},

@@ -1,6 +1,6 @@
 module github.com/concord-kv/concord/test/programs/services/coredns
 
-go 1.26.8
+go 1.27.5
 
 require github.com/coredns/coredns v1.15.0
 
