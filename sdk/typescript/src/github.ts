@@ -1,4 +1,5 @@
 // Requests a JWT from GitHub Actions. A runner can be behind a proxy, which fetch ignores.
+// An agent with the option proxyEnv ignores the signal while it waits for the proxy.
 
 import { once } from 'node:events';
 import http, { type IncomingMessage } from 'node:http';

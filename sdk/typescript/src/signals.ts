@@ -23,7 +23,7 @@ export function leaseNow(): number {
 
 /**
  * A controller that also aborts with one of its parents, and then removes its listeners from them.
- * In Node.js 20, `AbortSignal.any` instead uses memory for as long as a parent exists.
+ * `AbortSignal.any` is slower, and keeps a signal with a listener for as long as a parent exists.
  */
 export class Scope extends AbortController {
   readonly #parents: (AbortSignal | undefined)[];
