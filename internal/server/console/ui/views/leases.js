@@ -107,7 +107,7 @@ export function View({ params: { after, filter, internal } }) {
         </button>`,
     },
   ];
-  /** @param {Awaited<ReturnType<readLeases>>} page */
+  /** @param {Awaited<ReturnType<typeof readLeases>>} page */
   const list = (page) => (page.count === 0 ? html`
     <${Empty} icon="leases" title="No leases">
       <p>A lease deletes its keys unless a client renews it. Locks and services use leases.</p>

@@ -66,7 +66,7 @@ export function useRecords(scope, filter = {}, first = pageRecords) {
   return { query, showOlder: () => setWanted(2 * wanted) };
 }
 
-/** @typedef {Awaited<ReturnType<readRecords>>} Records */
+/** @typedef {Awaited<ReturnType<typeof readRecords>>} Records */
 
 /**
  * Returns a change with its values.

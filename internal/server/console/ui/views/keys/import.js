@@ -86,7 +86,7 @@ async function write(batches, message) {
 /** @param {Write[]} lines */
 const keysOf = (lines) => lines.map(({ key }) => key);
 
-/** @param {Awaited<ReturnType<plan>>} planned */
+/** @param {Awaited<ReturnType<typeof plan>>} planned */
 function preview({ writes, batches, equal, skipped, repeated }) {
   const replaced = writes.filter(({ old }) => old);
   const listed = [...replaced, ...writes.filter(({ old }) => !old)].slice(0, listedKeys);

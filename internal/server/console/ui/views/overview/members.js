@@ -23,7 +23,7 @@ const changes = {
   },
 };
 
-/** @param {{member: Member, change: keyof changes, onClose: () => void}} props */
+/** @param {{member: Member, change: keyof typeof changes, onClose: () => void}} props */
 function ChangeMember({ member, change, onClose }) {
   const { verb, done, text } = changes[change];
   const json = { member: member.id };
@@ -99,7 +99,7 @@ export function Members({ cluster, open }) {
   const [expanded, setExpanded] = useState(false);
   const mayManage = managesCluster() && cluster.health.serving && !outage.value;
   const managing = mayManage && expanded;
-  /** @param {Member} member @param {keyof changes} change */
+  /** @param {Member} member @param {keyof typeof changes} change */
   const button = (member, change) => html`
     <button class="small ${change === 'demote' ? 'risky' : ''}" aria-label="${changes[change].verb}: ${labelOf(member)}"
       onClick=${() => open(ChangeMember, { member, change })}>

@@ -27,7 +27,8 @@ const emptyForm = { name: '', prefix: '', access: 'read', role: '', hours: '720'
 const form = new Store(emptyForm);
 
 /**
- * @param {{label: string, name: keyof emptyForm, options: string[][], disabled?: boolean}} props
+ * @param {{label: string, name: keyof typeof emptyForm, options: string[][], disabled?: boolean}}
+ *   props
  */
 const Choice = ({ label, name, options, disabled }) => html`
   <label class="field"><span>${label}</span>
@@ -55,7 +56,7 @@ function CreateToken({ done, onClose }) {
     ...(prefix && { prefix: toBytes(prefix), allow: access.replace('readwrite', 'all') }),
   };
   const equivalent = { concord: concord('token create', [], flags), curl: curl('POST', 'auth/tokens', { json }) };
-  /** @param {keyof emptyForm} key */
+  /** @param {keyof typeof emptyForm} key */
   const setter = (key) => (/** @type {string} */ value) => form.set({ ...form.value, [key]: value });
   return html`
     <${Confirm} title="Create an access token" verb="Create token" disabled=${!prefix && !role} ...${{ run, onClose, equivalent }}>

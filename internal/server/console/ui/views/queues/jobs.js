@@ -51,8 +51,8 @@ function Data({ job: { data, size: bytes } }) {
 }
 
 /**
- * @param {{queue: Bytes, job: Job, verb: keyof changes, reload: () => void, onClose: () => void}}
- *   props
+ * @param {{queue: Bytes, job: Job, verb: keyof typeof changes, reload: () => void,
+ *   onClose: () => void}} props
  */
 function ChangeJob({ queue, job, verb, reload, onClose }) {
   const { method, done, text } = changes[verb];
@@ -142,7 +142,7 @@ export function Jobs({ name, state, after }) {
     summary.reload();
   }
   const [dialog, open] = useDialog();
-  /** @param {Job} job @param {keyof changes} verb */
+  /** @param {Job} job @param {keyof typeof changes} verb */
   const button = (job, verb) => mayChange(prefixScope(`${name}/`)) && html`
     <button class="small ${verb === 'Delete' ? 'risky' : ''}" aria-label="${verb} ${job.id}"
       onClick=${() => open(ChangeJob, { queue: name, job, verb, reload })}>
