@@ -5,7 +5,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/concord-kv/concord/internal/api/extension"
 	"github.com/concord-kv/concord/kv"
@@ -27,7 +26,7 @@ func rangeRequest(r *kv.Range) *pb.RangeRequest {
 	req := fromRange(r)
 	ext := &extension.ReadRequest{Wanted: true}
 	if r.Level == kv.Leader {
-		ext.Level = proto.Uint64(uint64(r.Level)) // etcd ignores the field and makes a strong read
+		ext.Level = new(uint64(r.Level)) // etcd ignores the field and makes a strong read
 	}
 	extension.Set(req, ext)
 	return req
@@ -42,7 +41,7 @@ func fromPut(op *kv.Op, ext *extension.WriteRequest) *pb.PutRequest {
 		if ext == nil {
 			ext = new(extension.WriteRequest)
 		}
-		ext.TtlMs = proto.Uint64(milliseconds(op.TTL))
+		ext.TtlMs = new(milliseconds(op.TTL))
 		ext.ExpiresMs = uint64(op.Expires)
 	}
 	if ext != nil {

@@ -7,7 +7,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/concord-kv/concord/internal/api/extension"
 	"github.com/concord-kv/concord/internal/keys/filter"
@@ -60,7 +59,7 @@ func (c *Client) Find(ctx context.Context, r kv.Range, where string) (FindResult
 // server ignored the filter.
 func (c *Client) find(ctx context.Context, r *kv.Range, where string) (res FindResult, filtered bool, err error) {
 	req := fromRange(r)
-	extension.Set(req, &extension.ReadRequest{Wanted: true, Level: proto.Uint64(uint64(r.Level)), Where: where})
+	extension.Set(req, &extension.ReadRequest{Wanted: true, Level: new(uint64(r.Level)), Where: where})
 	send := func(ctx context.Context, conn *connection, opts ...grpc.CallOption) (*pb.RangeResponse, error) {
 		return pb.NewKVClient(conn).Range(ctx, req, opts...)
 	}

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/concord-kv/concord/internal/api/extension"
@@ -53,7 +52,7 @@ func (c *Client) Grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) 
 
 func (c *Client) grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) {
 	req := &pb.LeaseGrantRequest{ID: int64(g.ID), TTL: seconds(g.TTL)}
-	extension.Set(req, &extension.WriteRequest{Wanted: true, TtlMs: proto.Uint64(milliseconds(g.TTL))})
+	extension.Set(req, &extension.WriteRequest{Wanted: true, TtlMs: new(milliseconds(g.TTL))})
 	resp, err := call(ctx, c, neverRetry, unary(pb.NewLeaseClient, pb.LeaseClient.LeaseGrant, req))
 	if err != nil {
 		return kv.LeaseResult{}, err

@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/concord-kv/concord/internal/api/extension"
 	"github.com/concord-kv/concord/internal/keys/digest"
@@ -22,7 +21,7 @@ func (f *watch) readDigest(ctx context.Context, r digest.Request) (digest.Page, 
 	if r.After != nil {
 		keys.Key = slices.Concat(r.After, []byte{0})
 	}
-	fields := &extension.ReadRequest{Wanted: true, Level: proto.Uint64(uint64(r.Level)), Digest: uint64(f.filter.digestScope())}
+	fields := &extension.ReadRequest{Wanted: true, Level: new(uint64(r.Level)), Digest: uint64(f.filter.digestScope())}
 	if f.filter != nil {
 		fields.Where = f.filter.where
 	}

@@ -177,8 +177,7 @@ var errDuration = errors.New("not a duration such as 1m30s")
 // invalidValue returns the error for a key whose value cannot be decoded into the type t. The error
 // omits the value, which can be a secret.
 func invalidValue(key string, t reflect.Type, err error) error {
-	var number *strconv.NumError
-	if errors.As(err, &number) {
+	if number, ok := errors.AsType[*strconv.NumError](err); ok {
 		err = number.Err
 	}
 	err = typeError{error: err, target: t}

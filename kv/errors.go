@@ -220,8 +220,7 @@ func WithNextStep(err error, next string) error { return &stepError{err, next} }
 
 // NextStep returns what an operator can do about err, or an empty string if nothing is known.
 func NextStep(err error) string {
-	var e *stepError
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*stepError](err); ok {
 		return e.next
 	}
 	return ""

@@ -306,8 +306,7 @@ func checkOldProgram(c *testCluster, i int) {
 		<-n.Done()
 		err = errors.Join(n.Err(), n.Close())
 	}
-	var levelErr *machine.LevelError
-	if !errors.As(err, &levelErr) {
+	if levelErr, ok := errors.AsType[*machine.LevelError](err); !ok {
 		t.Errorf("start of an older program: %v, want a LevelError", err)
 	} else if want := (machine.LevelError{Cluster: 2, Program: 1}); *levelErr != want {
 		t.Errorf("start of an older program: %+v, want %+v", *levelErr, want)

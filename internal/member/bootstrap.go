@@ -34,8 +34,7 @@ func (n *Node) bootstrapCluster(ctx context.Context, id memberfile.File, h *peer
 	}
 	b.AddAddrs(id.RejoinAt...)
 	cluster, err := b.Run(ctx)
-	var exists *bootstrap.ClusterExistsError
-	if errors.As(err, &exists) {
+	if exists, ok := errors.AsType[*bootstrap.ClusterExistsError](err); ok {
 		if n.cfg.OperatorManaged {
 			return id, err // Open continues with JoinExisting
 		}

@@ -12,7 +12,6 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/concord-kv/concord/internal/api/extension"
 	"github.com/concord-kv/concord/internal/api/gate"
@@ -153,7 +152,7 @@ func (a *API) fillHeader(p *pb.ResponseHeader, h kv.Header, wanted bool) {
 	p.ClusterId, p.MemberId, p.RaftTerm = uint64(cluster), uint64(member), uint64(term)
 	p.Revision = int64(h.Revision)
 	if wanted {
-		extension.Set(p, &extension.ResponseHeader{TimeMs: proto.Uint64(uint64(h.Time)), AcceptsExpires: clusterclock.Accepted(&a.caps)})
+		extension.Set(p, &extension.ResponseHeader{TimeMs: new(uint64(h.Time)), AcceptsExpires: clusterclock.Accepted(&a.caps)})
 	}
 }
 

@@ -7,7 +7,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/concord-kv/concord/internal/api/extension"
 	"github.com/concord-kv/concord/kv"
@@ -114,6 +113,6 @@ func seconds(d time.Duration) int64 {
 
 func leaseFields(r *kv.LeaseResult) *extension.Lease {
 	return &extension.Lease{
-		TtlMs: proto.Uint64(uint64(r.TTL / time.Millisecond)), LeftMs: proto.Uint64(uint64(max(r.Left, 0) / time.Millisecond)),
+		TtlMs: new(uint64(r.TTL / time.Millisecond)), LeftMs: new(uint64(max(r.Left, 0) / time.Millisecond)),
 	}
 }

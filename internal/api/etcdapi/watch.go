@@ -486,8 +486,7 @@ func (ws *watchStream) fail(w *watch, err error) {
 		ws.drop(w)
 	}
 	r := &pb.WatchResponse{Header: ws.header(now, w.wanted), WatchId: w.id, Canceled: true}
-	var compacted *kv.CompactedError
-	if errors.As(err, &compacted) {
+	if compacted, ok := errors.AsType[*kv.CompactedError](err); ok {
 		r.CompactRevision = int64(compacted.Compacted)
 		if !w.wanted {
 			r.Header.Revision = 0 // as etcd's

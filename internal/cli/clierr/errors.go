@@ -55,8 +55,7 @@ func Report(stderr io.Writer, err error) int {
 	if err == nil {
 		return ExitOK
 	}
-	var silent *exitCodeError
-	if !errors.As(err, &silent) {
+	if _, ok := errors.AsType[*exitCodeError](err); !ok {
 		fmt.Fprintf(stderr, "concord: %s\n", errorText(err))
 		if hint := HintFor(err); hint != "" {
 			fmt.Fprintf(stderr, "  %s\n", hint)

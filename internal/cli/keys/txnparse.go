@@ -181,8 +181,7 @@ func parseOp(line string, notes io.Writer) (kv.Op, error) {
 		return kv.Op{}, fmt.Errorf("unknown operation %q: must be put, get or del", words[0])
 	}
 	if err := flags.Parse(words[1:]); err != nil {
-		var invalid *pflag.InvalidValueError
-		if errors.As(err, &invalid) {
+		if invalid, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
 			err = flagvalue.InvalidValue("--"+invalid.GetFlag().Name, invalid.GetFlag(), invalid.GetValue(), invalid.Unwrap())
 		}
 		return kv.Op{}, fmt.Errorf("%s: %w", words[0], err)

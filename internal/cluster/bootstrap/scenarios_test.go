@@ -48,8 +48,7 @@ func TestBootstrapWithoutList(t *testing.T) {
 			}
 			go func() {
 				p, err := f.Run(t.Context())
-				var e *ClusterExistsError
-				if errors.As(err, &e) { // join the existing cluster
+				if e, ok := errors.AsType[*ClusterExistsError](err); ok { // join the existing cluster
 					s.startWithoutList(t, set, &fakeStore{rec: MemberRecord(e.Cluster, uint64(50-i), set.Name)}, nil)
 				}
 				results <- result{p, err}

@@ -116,8 +116,7 @@ var localAddr = regexp.MustCompile(`\S+->`)
 // rootCause returns the text of the innermost error. It removes local addresses, because
 // their ports differ between attempts.
 func rootCause(err error) string {
-	var dns *net.DNSError
-	if errors.As(err, &dns) {
+	if dns, ok := errors.AsType[*net.DNSError](err); ok {
 		switch {
 		case dns.IsNotFound:
 			return "name not found"

@@ -263,8 +263,7 @@ func TestCall(t *testing.T) {
 		t.Errorf("call to itself: %q, %v", got, err)
 	}
 	if got, err := a.Call(t.Context(), b.addr, make([]byte, 1<<20)); err != nil && len(got) < 1<<20 {
-		var remote *RemoteError
-		if !errors.As(err, &remote) { // the response has the prefix and therefore exceeds the limit
+		if _, ok := errors.AsType[*RemoteError](err); !ok { // the response has the prefix and therefore exceeds the limit
 			t.Errorf("longest call: %v", err)
 		}
 	}

@@ -29,8 +29,7 @@ func IsUsage(err error) bool {
 
 // UsageHint returns the hint that was passed to [Usage] for err, or "".
 func UsageHint(err error) string {
-	var usage *usageError
-	if errors.As(err, &usage) {
+	if usage, ok := errors.AsType[*usageError](err); ok {
 		return usage.hint
 	}
 	return ""

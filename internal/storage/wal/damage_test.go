@@ -361,12 +361,11 @@ func TestSectorsOfTwoWritesMixed(t *testing.T) {
 				copy(file[lo*sectorSize:hi*sectorSize], b[lo*sectorSize:])
 				file = append(file, make([]byte, minSegmentSize)...)
 				_, err := Verify(loadFiles(t, map[string][]byte{segmentPath("wal", 1): file}), "wal")
-				var c *CorruptError
 				if lo == 1 && hi == sectors { // the file is that of the other version
 					if err != nil {
 						t.Errorf("the complete other version: Verify returned %v", err)
 					}
-				} else if !errors.As(err, &c) {
+				} else if _, ok := errors.AsType[*CorruptError](err); !ok {
 					t.Errorf("sectors %d to %d of the other version: Verify returned %v, want a CorruptError", lo, hi, err)
 				}
 			}

@@ -95,12 +95,12 @@ const firstBoundExponent, lastBoundExponent = -4, 13
 func (h *histogram) Write(out *dto.Metric) error {
 	out.Label = h.labels
 	sum := h.d.Sum.Seconds()
-	p := &dto.Histogram{SampleSum: &sum, SampleCount: proto.Uint64(h.d.Count())}
+	p := &dto.Histogram{SampleSum: &sum, SampleCount: new(h.d.Count())}
 	below, next := uint64(0), firstBoundExponent
 	for i, n := range h.d.Counts {
 		below += n
 		if bound := math.Ldexp(0.001, next); next <= lastBoundExponent && kv.DurationBucketBound(i) == bound {
-			p.Bucket = append(p.Bucket, &dto.Bucket{CumulativeCount: proto.Uint64(below), UpperBound: proto.Float64(bound)})
+			p.Bucket = append(p.Bucket, &dto.Bucket{CumulativeCount: new(below), UpperBound: new(bound)})
 			next++
 		}
 	}
@@ -118,7 +118,7 @@ const nativeSchema = 3
 //
 // Source: Prometheus, "Native Histograms" (specification); client_model, metrics.proto.
 func addNativeBuckets(p *dto.Histogram, d *kv.DurationHistogram) {
-	p.Schema, p.ZeroThreshold, p.ZeroCount = proto.Int32(nativeSchema), proto.Float64(kv.DurationBucketBound(0)), proto.Uint64(d.Counts[0])
+	p.Schema, p.ZeroThreshold, p.ZeroCount = proto.Int32(nativeSchema), new(kv.DurationBucketBound(0)), new(d.Counts[0])
 	base := int32(math.Round(math.Log2(kv.DurationBucketBound(0)))) << nativeSchema
 	last, before, pending := base, int64(0), uint64(0)
 	for i, n := range d.Counts[1:] {
@@ -136,7 +136,7 @@ func addNativeBuckets(p *dto.Histogram, d *kv.DurationHistogram) {
 				if k == 0 {
 					offset = bucket
 				}
-				p.PositiveSpan = append(p.PositiveSpan, &dto.BucketSpan{Offset: proto.Int32(offset), Length: proto.Uint32(1)})
+				p.PositiveSpan = append(p.PositiveSpan, &dto.BucketSpan{Offset: new(offset), Length: proto.Uint32(1)})
 			}
 			p.PositiveDelta = append(p.PositiveDelta, int64(pending)-before)
 			before, last, pending = int64(pending), bucket, 0

@@ -113,7 +113,6 @@ func decodeField(name string, text, encoded *string) ([]byte, error) {
 
 // lineError replaces the JSON error of an input line by a clearer message for common mistakes.
 func lineError(data []byte, err error) error {
-	var syntax *json.SyntaxError
 	if bytes.HasPrefix(data, []byte("[")) {
 		return errors.New(`the input is a JSON list after other lines; load the output of 'consul kv export' from its own file`)
 	}
@@ -128,7 +127,7 @@ func lineError(data []byte, err error) error {
 	case errors.Is(err, strictjson.ErrIncomplete):
 		return errors.New("the JSON object does not end in this line; write one object per line")
 	}
-	if errors.As(err, &syntax) {
+	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
 		if cause := configfile.JSONMistake(string(data), syntax); cause != nil {
 			return cause
 		}
