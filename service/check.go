@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
+	"errors"
 	"net/netip"
 	"net/url"
 	"strconv"
@@ -203,6 +204,9 @@ func (c *Check) UnmarshalJSON(text []byte) error {
 			return invalidf("unknown field %.80s in the check: "+
 				"the fields are url, interval, timeout, up_after, down_after, remove_after, skip_verify, "+
 				"method, headers, ca_cert and server_name", field)
+		}
+		if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok { // package json adds no path
+			wrong.Field = strings.TrimSuffix("check."+wrong.Field, ".")
 		}
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/layout/servicekey"
+	"github.com/concord-kv/concord/internal/text/strictjson"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -142,6 +143,15 @@ func TestCheckErrorHidesPassword(t *testing.T) {
 	for _, url := range []string{"htp://user:secret@web/", "http://user:secret@web:x/", "http://user:secret@web:0/"} {
 		if _, err := ParseCheck([]byte(`{"url":"` + url + `"}`)); err == nil || strings.Contains(err.Error(), "secret") {
 			t.Errorf("%s: got the error %v, want an error without the password", url, err)
+		}
+	}
+}
+
+func TestTypeErrorNamesTheFieldOfTheCheck(t *testing.T) {
+	for check, want := range map[string]string{`"tcp"`: "check", `{"up_after": "1"}`: "check.up_after"} {
+		err := strictjson.Unmarshal([]byte(`{"check": `+check+"}"), new(Instance))
+		if err == nil || !strings.Contains(err.Error(), "the field "+want+" has") {
+			t.Errorf("%s: got %v, want an error for the field %s", check, err, want)
 		}
 	}
 }
