@@ -44,7 +44,7 @@ func UsageFunc(standard func(*cobra.Command) error) func(*cobra.Command) error {
 				}
 			})
 			if flags.HasAvailableFlags() {
-				fmt.Fprintf(out, "\n%s\n%s", group, flags.FlagUsagesWrapped(helpWidth))
+				fmt.Fprintf(out, "\n%s\n%s", group, describeFlags(flags))
 			}
 		}
 		fmt.Fprintln(out)
@@ -54,6 +54,20 @@ func UsageFunc(standard func(*cobra.Command) error) func(*cobra.Command) error {
 		fmt.Fprint(out, ExitCodesReference)
 		return nil
 	}
+}
+
+// describeFlags lists flags for the help. It wraps the value of each switch, because pflag would
+// add [=true|false] to it, and widen the column of the names.
+func describeFlags(flags *pflag.FlagSet) string {
+	shown := pflag.NewFlagSet("", pflag.ContinueOnError)
+	flags.VisitAll(func(f *pflag.Flag) {
+		copied := *f
+		if f.Value.Type() == "bool" {
+			copied.Value = struct{ pflag.Value }{f.Value}
+		}
+		shown.AddFlag(&copied)
+	})
+	return shown.FlagUsagesWrapped(helpWidth)
 }
 
 // ExitCodesReference is the last line of the help of a command.
@@ -80,7 +94,7 @@ func HelpTopics() []*cobra.Command {
 		{
 			Use: "connection", Short: "Flags and variables for the connection to a cluster",
 			Long: "Each command that connects to a cluster has these flags. After 'concord login', it needs none of them.\n\n" +
-				connecting.Flags().FlagUsagesWrapped(helpWidth),
+				describeFlags(connecting.Flags()),
 		},
 		{
 			Use: "exit-codes", Short: "Exit codes of all commands",

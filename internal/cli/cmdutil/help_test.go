@@ -18,3 +18,11 @@ func TestFlagGroupKeepsThePolicyForEmptyValues(t *testing.T) {
 		t.Errorf("got the error %v and the warning %q, want only a warning", err, warning.String())
 	}
 }
+
+func TestHelpShowsSwitchesWithoutValue(t *testing.T) {
+	var cmd cobra.Command
+	cmd.Flags().Bool("yes", false, "do not ask")
+	if got, want := describeFlags(cmd.Flags()), "      --yes   do not ask\n"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
