@@ -204,6 +204,11 @@ func incompatible(released, current map[string]*types.Package) (changes []string
 		}
 		kept = append(kept, path)
 		defer restoreNames(released[path], current[path])()
+		for _, old := range released[path].Imports() {
+			if now := standardImport(current[path], old.Path()); now != nil {
+				defer restoreNames(old, now)() // such as json.RawMessage, which is now an alias
+			}
+		}
 	}
 	for _, path := range kept {
 		for _, c := range apidiff.Changes(released[path], current[path]).Changes {
@@ -215,6 +220,16 @@ func incompatible(released, current map[string]*types.Package) (changes []string
 		}
 	}
 	return changes
+}
+
+// standardImport returns the package of the standard library that p imports with the path, or nil.
+func standardImport(p *types.Package, path string) *types.Package {
+	for _, imported := range p.Imports() {
+		if imported.Path() == path && !strings.Contains(path, ".") {
+			return imported
+		}
+	}
+	return nil
 }
 
 // restoreNames gives renamed or moved types their old names back, until undo() is called. This
@@ -233,7 +248,7 @@ func restoreNames(old, current *types.Package) (undo func()) {
 			continue
 		}
 		named, ok := types.Unalias(alias.Type()).(*types.Named)
-		if !ok || !strings.HasPrefix(named.Obj().Pkg().Path(), module) {
+		if !ok || strings.HasPrefix(named.Obj().Pkg().Path(), module) != strings.HasPrefix(current.Path(), module) {
 			continue
 		}
 		if _, renamed := originals[named.Obj()]; !renamed {
