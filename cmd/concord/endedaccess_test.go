@@ -69,6 +69,7 @@ func TestRestoreBringsBackNoEndedAccess(t *testing.T) {
 	s.until("invalid|expired", "get", "k", "--profile", n1.home, "--token-file", "expired")
 	n1.root(0, "", "put", "k", "damaged")
 	s.until("damaged", "backup", "dump", backups)
+	//lint:ignore SA1019 most users have such a key
 	key, err := age.GenerateX25519Identity() // the restores cannot read the newest state
 	s.check(err)
 	n1.root(0, "", "backup", "schedule", "--recipient", key.Recipient().String())
@@ -145,6 +146,7 @@ func TestRestoreKnowsTheKeysOfAnEarlierBranch(t *testing.T) {
 func TestScheduleKeepsItsProtectionWhileOff(t *testing.T) {
 	s := newSite(t)
 	n1, backups := s.machine("n1"), t.TempDir()
+	//lint:ignore SA1019 most users have such a key
 	key, err := age.GenerateX25519Identity()
 	s.check(err)
 	n1.start(n1.initArgs()).await("Started n1")

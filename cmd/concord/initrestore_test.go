@@ -28,6 +28,7 @@ func TestInitRestoresChosenState(t *testing.T) {
 	need.Long(t)
 	const bucket = "s3://" + fakes3.Bucket + "/prod"
 	s := newSite(t)
+	//lint:ignore SA1019 most users have such a key
 	key, err := age.GenerateX25519Identity()
 	s.check(err)
 	s.check(os.WriteFile(filepath.Join(s.dir, "backup.key"), []byte(key.String()), 0o600))

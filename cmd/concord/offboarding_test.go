@@ -269,8 +269,10 @@ func restoreOlderSchedule(t *testing.T, encrypted bool) {
 	need.Long(t)
 	s := newSite(t)
 	n1, dir := s.machine("n1"), t.TempDir()
+	//lint:ignore SA1019 most users have such a key
 	key, err := age.GenerateX25519Identity()
 	s.check(err)
+	//lint:ignore SA1019 most users have such a key
 	old, err := age.GenerateX25519Identity()
 	s.check(err)
 	s.saveSecret("identity", key.String()+"\n"+old.String())

@@ -246,6 +246,7 @@ func TestCostlyNumberOfProfileBytes(t *testing.T) {
 func TestCostlyNumbersOfBackupFiles(t *testing.T) {
 	run, dir := commandRunner(t), t.TempDir()
 	plain, encrypted := filepath.Join(dir, "plain"), filepath.Join(dir, "encrypted")
+	//lint:ignore SA1019 most users have such a key
 	key, err := age.GenerateX25519Identity()
 	noError(t, err)
 	noError(t, run("backup", "create", encrypted, "--recipient", key.Recipient().String()))

@@ -195,6 +195,7 @@ func TestNumberOfProfileBytes(t *testing.T) {
 }
 
 func TestNumbersOfBackupFiles(t *testing.T) {
+	//lint:ignore SA1019 most users have such a key
 	key, err := age.GenerateX25519Identity()
 	noError(t, err)
 	bothSides(t, 1<<20, "1 MiB", func(n int) error {

@@ -63,6 +63,7 @@ func unavailable(w http.ResponseWriter, _ *http.Request, _ http.Handler) {
 
 // encrypt creates a key that all commands of the test use, and returns the flag of the members.
 func encrypt(t *testing.T) string {
+	//lint:ignore SA1019 most users have such a key
 	key, err := age.GenerateX25519Identity()
 	must(t, err)
 	file := filepath.Join(t.TempDir(), "backup.key")

@@ -60,6 +60,7 @@ func ParseRecipients(keys []string) (all Recipients, err error) {
 		if strings.Contains(strings.ToUpper(key), "AGE-SECRET-KEY-") {
 			return nil, errors.New("this is a private key; 'age-keygen -y FILE' prints its public key")
 		}
+		//lint:ignore SA1019 its replacement refuses the X25519 keys of existing schedules
 		parsed, err := age.ParseRecipients(strings.NewReader(strings.TrimSpace(key)))
 		if err != nil {
 			return nil, errors.New("must be a public key that starts with age1, as printed by age-keygen")

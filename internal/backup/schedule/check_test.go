@@ -157,6 +157,7 @@ func TestChangedRecipients(t *testing.T) {
 	withUploads(t, func(t *testing.T, f *fixture) {
 		for locked := range 2 { // encryption is turned on, and then its key is replaced
 			f.stop[0]()
+			//lint:ignore SA1019 most users have such a key
 			key, err := age.GenerateX25519Identity()
 			must(t, err)
 			f.cfg.Recipients, f.keys = archive.Recipients{key.Recipient()}, archive.Identities{key}

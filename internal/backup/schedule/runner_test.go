@@ -60,6 +60,7 @@ func (f *fixture) settings(recipients ...string) kv.BackupSchedule {
 }
 
 func (f *fixture) newRecipient() string {
+	//lint:ignore SA1019 most users have such a key
 	key, err := age.GenerateX25519Identity()
 	must(f.t, err)
 	f.keys = append(f.keys, key)

@@ -23,6 +23,7 @@ import (
 
 func TestRestoreBeforeDeletion(t *testing.T) {
 	withFixture(t, 1, func(t *testing.T, f *fixture) {
+		//lint:ignore SA1019 most users have such a key
 		key, err := age.GenerateX25519Identity()
 		must(t, err)
 		f.cfg.Recipients = archive.Recipients{key.Recipient()}
