@@ -2,7 +2,6 @@ package coord
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"iter"
 	"slices"
@@ -11,6 +10,7 @@ import (
 	"github.com/concord-kv/concord/internal/keys/pager"
 	"github.com/concord-kv/concord/internal/layout/keyclass"
 	"github.com/concord-kv/concord/internal/layout/queuekey"
+	"github.com/concord-kv/concord/internal/text/deepjson"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -158,7 +158,7 @@ func (l *jobLister) describe(entry string, k kv.KeyValue, claims map[string]kv.K
 	default:
 		withoutResult-- // the current delivery is still running
 		var r claimRecord
-		_ = json.Unmarshal(claim.Value, &r) // the claim can be empty
+		_ = deepjson.Unmarshal(claim.Value, &r) // the claim can be empty
 		j.State = JobRunning
 		j.Since = r.Started
 		if r.PID != 0 {

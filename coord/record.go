@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/layout/lockkey"
+	"github.com/concord-kv/concord/internal/text/deepjson"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -109,7 +110,7 @@ func hostAddress() string {
 // parseRecord decodes the JSON that a client stores in its lock key. ok is false if the value has
 // another format, for example because another client library has written it.
 func parseRecord(value []byte) (r record, ok bool) {
-	if json.Unmarshal(value, &r) != nil {
+	if deepjson.Unmarshal(value, &r) != nil {
 		return record{}, false
 	}
 	switch {

@@ -15,6 +15,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/concord-kv/concord/internal/layout/servicekey"
+	"github.com/concord-kv/concord/internal/text/deepjson"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -266,7 +267,7 @@ func decode(value []byte, into any) error {
 	case !utf8.Valid(value):
 		return invalidf("the value is not valid UTF-8")
 	}
-	err := json.Unmarshal(bytes.TrimPrefix(value, []byte("\ufeff")), into)
+	err := deepjson.Unmarshal(bytes.TrimPrefix(value, []byte("\ufeff")), into)
 	if wrong := (*json.UnmarshalTypeError)(nil); errors.As(err, &wrong) {
 		if wrong.Field == "" {
 			return invalidf("the value must be a JSON object")

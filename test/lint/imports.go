@@ -29,7 +29,7 @@ var mayImport = map[string]string{
 	"observe":         "",
 	"docs":            "",
 	"kv":              "kv observe internal/diagnosis/kinds internal/diagnosis/cause internal/diagnosis/sentence internal/text/quote",
-	"internal/layout": "kv internal/layout/...",
+	"internal/layout": "kv internal/layout/... internal/text/deepjson",
 	"internal/text":   "internal/text/...",
 	"internal/sys":    "kv internal/sys/... internal/storage/vfs",
 

@@ -14,6 +14,7 @@ import (
 
 	"github.com/golang-jwt/jwt/v5"
 
+	"github.com/concord-kv/concord/internal/text/deepjson"
 	"github.com/concord-kv/concord/internal/text/duration"
 	"github.com/concord-kv/concord/kv"
 )
@@ -181,7 +182,9 @@ func (t *jwtTokens) lookup(token string) (user string, revision uint64, ok bool)
 	if r, ok := t.verified.get(token); ok && now.Before(r.expires) {
 		return r.user, r.revision, true
 	}
-	parsed, err := t.parser.Parse(token, func(*jwt.Token) (any, error) { return t.verify, nil })
+	var parsed *jwt.Token
+	var err error
+	deepjson.Isolate(func() { parsed, err = t.parser.Parse(token, func(*jwt.Token) (any, error) { return t.verify, nil }) })
 	if err != nil {
 		return "", 0, false
 	}

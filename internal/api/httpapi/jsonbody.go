@@ -3,13 +3,13 @@ package httpapi
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
 
 	"github.com/concord-kv/concord/internal/diagnosis"
+	"github.com/concord-kv/concord/internal/text/deepjson"
 	"github.com/concord-kv/concord/internal/text/strictjson"
 	"github.com/concord-kv/concord/internal/text/textfile"
 	"github.com/concord-kv/concord/kv"
@@ -64,7 +64,7 @@ func JSONText(body []byte) ([]byte, error) {
 	text, err := toUTF8(body)
 	switch {
 	case err != nil:
-	case !json.Valid(text):
+	case !deepjson.Valid(text):
 		err = errors.New("the text is not valid JSON")
 	default:
 		err = strictjson.Limits{Depth: strictjson.MaxDepth}.Check(text)

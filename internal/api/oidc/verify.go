@@ -13,6 +13,7 @@ import (
 	"github.com/go-jose/go-jose/v4/jwt"
 
 	"github.com/concord-kv/concord/internal/layout/trust"
+	"github.com/concord-kv/concord/internal/text/deepjson"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -102,14 +103,16 @@ func utc(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
 // parse decodes a JWT without a check of its signature.
 func parse(text string) (token *jwt.JSONWebToken, standard jwt.Claims, all claims, err error) {
-	if token, err = jwt.ParseSigned(text, algorithms); err != nil {
-		return nil, standard, nil, err
-	}
-	var payload json.RawMessage
-	if err := token.UnsafeClaimsWithoutVerification(&standard, &payload); err != nil {
-		return nil, standard, nil, err
-	}
-	all, err = parseClaims(payload)
+	deepjson.Isolate(func() {
+		if token, err = jwt.ParseSigned(text, algorithms); err != nil {
+			return
+		}
+		var payload json.RawMessage
+		if err = token.UnsafeClaimsWithoutVerification(&standard, &payload); err != nil {
+			return
+		}
+		all, err = parseClaims(payload)
+	})
 	return token, standard, all, err
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/concord-kv/concord/internal/diagnosis"
 	"github.com/concord-kv/concord/internal/diagnosis/kinds"
 	"github.com/concord-kv/concord/internal/layout/trust"
+	"github.com/concord-kv/concord/internal/text/deepjson"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -145,7 +146,7 @@ func faultOfToken(token string) (fault string, isEndedLogin bool) {
 // faultOfJWT reads the claims without verifying them.
 func faultOfJWT(token string) (fault string, isEndedLogin bool) {
 	var claims jwt.RegisteredClaims
-	_, _, _ = jwt.NewParser().ParseUnverified(token, &claims) // unreadable claims stay empty
+	deepjson.Isolate(func() { _, _, _ = jwt.NewParser().ParseUnverified(token, &claims) }) // unreadable claims stay empty
 	switch {
 	case claims.Issuer != "":
 		return "it sends the JWT of an issuer as its token, instead of logging in with it", false

@@ -2,12 +2,12 @@ package workloads
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 
 	"github.com/concord-kv/concord/internal/diagnosis/kinds"
 	"github.com/concord-kv/concord/internal/keys/pager"
 	"github.com/concord-kv/concord/internal/keys/wiring"
+	"github.com/concord-kv/concord/internal/text/deepjson"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -21,7 +21,7 @@ func rejections(ctx context.Context, s kv.KV) (found findings, _ error) {
 		}
 		for _, k := range page.KVs {
 			var r kv.ConfigReader
-			_ = json.Unmarshal(k.Value, &r) // an invalid report rejects nothing
+			_ = deepjson.Unmarshal(k.Value, &r) // an invalid report rejects nothing
 			if r.Rejected != 0 && !isListed[r.Name] && len(found) < maxPrograms {
 				isListed[r.Name] = true
 				found = append(found, rejectionOf(&r))

@@ -3,7 +3,6 @@ package workloads
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"time"
 
@@ -11,6 +10,7 @@ import (
 	"github.com/concord-kv/concord/internal/diagnosis/cause"
 	"github.com/concord-kv/concord/internal/diagnosis/kinds"
 	"github.com/concord-kv/concord/internal/layout/queuekey"
+	"github.com/concord-kv/concord/internal/text/deepjson"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -69,7 +69,7 @@ func (e *examination) checkWaitingJobs(ctx context.Context, q coord.QueueInfo, j
 	state := "has a backlog"
 	var worker coord.LockInfo // a claim has some of its fields
 	claim, err := kv.Get(ctx, e.store, q.Name+queuekey.Claims+jobs.oldestRunning, kv.Strong)
-	if err == nil && json.Unmarshal(claim.Value, &worker) == nil && !worker.Started.IsZero() {
+	if err == nil && deepjson.Unmarshal(claim.Value, &worker) == nil && !worker.Started.IsZero() {
 		state += fmt.Sprintf(", and a job has been running for %v", time.Since(worker.Started).Round(time.Second))
 	}
 	e.add(kinds.Waiting, q.Name, q.Name+"/", "start a worker, or restart the workers that hang; the list shows the running jobs",

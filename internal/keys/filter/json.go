@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"encoding/json"
 	"strconv"
+
+	"github.com/concord-kv/concord/internal/text/deepjson"
 )
 
 // object caches those fields of a JSON object that the filter expression uses. Its slices
@@ -25,7 +27,7 @@ func (r *run) readObject() error {
 	if len(text) > maxJSON {
 		return ErrTooExpensive
 	}
-	if json.Unmarshal(text, &r.object.raw) != nil {
+	if deepjson.Unmarshal(text, &r.object.raw) != nil {
 		return ErrNoFields
 	}
 	n := len(r.filter.fields)
@@ -68,7 +70,8 @@ func decode(data []byte) (_ any, ok bool) {
 	d := json.NewDecoder(bytes.NewReader(data))
 	d.UseNumber()
 	var v any
-	if d.Decode(&v) != nil {
+	deepjson.Run(data, func() { ok = d.Decode(&v) == nil })
+	if !ok {
 		return nil, false
 	}
 	if rest := bytes.TrimLeft(data[d.InputOffset():], " \t\r\n"); len(rest) > 0 {

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/concord-kv/concord/internal/text/deepjson"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -146,7 +147,7 @@ func Decode(k *kv.KeyValue) (Entries, error) {
 		return entries, nil
 	}
 	var stored record
-	if err := json.Unmarshal(k.Value, &stored); err != nil {
+	if err := deepjson.Unmarshal(k.Value, &stored); err != nil {
 		return entries, fmt.Errorf("the key %s does not contain a valid list of the keys that 'concord apply' has created: %w", k.Key, err)
 	}
 	for _, e := range stored.Keys {

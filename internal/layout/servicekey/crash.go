@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/concord-kv/concord/internal/text/deepjson"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -30,7 +31,7 @@ type CrashValue struct {
 // ParseCrash decodes the value of a [Crash] key. The result is the zero value if the JSON is
 // invalid.
 func ParseCrash(value []byte) (c CrashValue) {
-	if json.Unmarshal(value, &c) != nil {
+	if deepjson.Unmarshal(value, &c) != nil {
 		return CrashValue{}
 	}
 	return c.shortened()

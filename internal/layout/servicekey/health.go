@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"slices"
 
+	"github.com/concord-kv/concord/internal/text/deepjson"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -28,7 +29,7 @@ type HealthValue struct {
 // ParseHealth decodes the value of a [Health] key. The result is the zero value if the JSON is
 // invalid.
 func ParseHealth(value []byte) (h HealthValue) {
-	if json.Unmarshal(value, &h) != nil {
+	if deepjson.Unmarshal(value, &h) != nil {
 		return HealthValue{}
 	}
 	return h
@@ -68,7 +69,7 @@ type MaintenanceValue struct {
 // ParseMaintenance decodes the value of a [Maintenance] key, which marks a service instance as
 // disabled. For an invalid value, the result is empty, but the instance still counts as disabled.
 func ParseMaintenance(value []byte) (m MaintenanceValue) {
-	if json.Unmarshal(value, &m) != nil || len(m.Reason) > MaxReason {
+	if deepjson.Unmarshal(value, &m) != nil || len(m.Reason) > MaxReason {
 		return MaintenanceValue{}
 	}
 	return m

@@ -18,6 +18,7 @@ import (
 	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/internal/layout/trust"
 	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/internal/text/deepjson"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -219,7 +220,7 @@ func (h *Host) Readers(ctx context.Context, prefix string) ([]kv.ConfigReader, e
 	all := []kv.ConfigReader{}
 	for _, k := range stored.KVs {
 		var whole storedReport
-		_ = json.Unmarshal(k.Value, &whole) // an invalid report reads nothing
+		_ = deepjson.Unmarshal(k.Value, &whole) // an invalid report reads nothing
 		r := whole.within(prefix)
 		if len(r.Keys)+len(r.Prefixes) > 0 {
 			all = append(all, r)

@@ -14,6 +14,8 @@ import (
 	"strings"
 	"sync"
 	"unicode/utf8"
+
+	"github.com/concord-kv/concord/internal/text/deepjson"
 )
 
 // These errors are exported so that a caller can recognize them, and give more specific advice.
@@ -42,7 +44,7 @@ func (l Limits) Unmarshal(text []byte, into any) error {
 	if err := l.admit(text, reflect.TypeOf(into)); err != nil {
 		return err
 	}
-	return explain(text, json.Unmarshal(text, into))
+	return explain(text, deepjson.Unmarshal(text, into))
 }
 
 // admit checks the first value of text against the type t, and reserves its memory.
@@ -61,10 +63,10 @@ func (l Limits) admit(text []byte, t reflect.Type) error {
 }
 
 func syntaxError(text []byte) error {
-	if json.Valid(text) {
+	if deepjson.Valid(text) {
 		return nil
 	}
-	return explain(text, json.Unmarshal(text, new(json.RawMessage)))
+	return explain(text, deepjson.Unmarshal(text, new(json.RawMessage)))
 }
 
 // explain rewords an error of [json.Unmarshal], which may be nil.

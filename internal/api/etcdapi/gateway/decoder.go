@@ -22,6 +22,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/requestbody"
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/sys/panics"
+	"github.com/concord-kv/concord/internal/text/deepjson"
 	"github.com/concord-kv/concord/internal/text/strictjson"
 	"github.com/concord-kv/concord/kv"
 )
@@ -152,7 +153,7 @@ func readMessage(r io.Reader, announced int64) (json.RawMessage, error) {
 	case errors.Is(err, io.ErrUnexpectedEOF):
 		return nil, io.ErrUnexpectedEOF
 	default:
-		return nil, cmp.Or(json.Unmarshal(body, &struct{}{}), err)
+		return nil, cmp.Or(deepjson.Unmarshal(body, &struct{}{}), err)
 	}
 }
 

@@ -2,7 +2,6 @@ package keysapi
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"math"
 	"net/http"
@@ -13,6 +12,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/keys/clusterclock"
+	"github.com/concord-kv/concord/internal/text/deepjson"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -109,7 +109,7 @@ func shown(key []byte) string {
 // does not execute scripts in a value.
 func contentType(value []byte) []string {
 	switch {
-	case len(value) > 0 && (value[0] == '{' || value[0] == '[') && json.Valid(value):
+	case len(value) > 0 && (value[0] == '{' || value[0] == '[') && deepjson.Valid(value):
 		return jsonType
 	case utf8.Valid(value):
 		return textType

@@ -11,6 +11,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/keys/clusterclock"
+	"github.com/concord-kv/concord/internal/text/deepjson"
 	"github.com/concord-kv/concord/internal/text/strictjson"
 	"github.com/concord-kv/concord/kv"
 )
@@ -96,7 +97,7 @@ func merged(op *kv.Op, p *httpapi.Params, k *kv.KeyValue, clock clusterclock.Rea
 	var old []byte
 	if k != nil {
 		old = bytes.TrimPrefix(k.Value, []byte("\uFEFF"))
-		if !json.Valid(old) {
+		if !deepjson.Valid(old) {
 			return kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "the value of the key %s is not JSON; nothing was done", shown(k.Key)),
 				"replace the value with PUT")
 		}

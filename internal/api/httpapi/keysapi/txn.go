@@ -9,6 +9,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/text/deepjson"
 	"github.com/concord-kv/concord/internal/text/duration"
 	"github.com/concord-kv/concord/internal/text/strictjson"
 	"github.com/concord-kv/concord/kv"
@@ -244,7 +245,7 @@ func toOp(o *wire.Operation) (op kv.Op, err error) {
 // ttlText returns the TTL of the operation as text. The JSON request may give the TTL as a string
 // or as a number.
 func ttlText(o *wire.Operation) (text string) {
-	if json.Unmarshal(o.TTL, &text) != nil {
+	if deepjson.Unmarshal(o.TTL, &text) != nil {
 		return string(o.TTL)
 	}
 	return text

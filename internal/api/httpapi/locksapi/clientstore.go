@@ -11,6 +11,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/text/deepjson"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -49,7 +50,7 @@ func (s *clientStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 		if op.Kind != kv.OpPut {
 			continue
 		}
-		if s.client != nil && json.Unmarshal(op.Value, &fields) == nil {
+		if s.client != nil && deepjson.Unmarshal(op.Value, &fields) == nil {
 			maps.Copy(fields, s.client)
 			value, err := json.Marshal(fields)
 			if err != nil {

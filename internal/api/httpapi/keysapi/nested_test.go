@@ -1,0 +1,62 @@
+package keysapi_test
+
+import (
+	"io"
+	"net/http"
+	"net/url"
+	"runtime"
+	"runtime/debug"
+	"strings"
+	"testing"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// A connection of HTTP/1 keeps its goroutine, and no limit of the member counts its stack.
+func TestNestedJSONLeavesNoLargeStack(t *testing.T) {
+	const connections = 10
+	list := strings.Repeat("[", 9990) + strings.Repeat("]", 9990)
+	object := `{"a":` + list + "}"
+	m := start(t)
+	if _, err := kv.Put(t.Context(), m.node, "deep", object); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		request, body string
+		status        int
+	}{
+		{"POST /v1/txn", object, 400},
+		{"POST /v1/txn", object[:10_000] + "x", 400},
+		{"POST /v1/txn", `{"then":[{"put":"b","value":` + list + "}]}", 200},
+		{"POST /v1/txn", `{"then":[{"put":"b","value":"b","ttl":` + list + "}]}", 400},
+		{"PATCH /v1/keys/b", object, 400},
+		{"PATCH /v1/keys/deep", `{"b":1}`, 200},
+		{"GET /v1/keys/deep", "", 200},
+		{"GET /v1/keys?prefix=deep&where=" + url.QueryEscape("a != nil"), "", 200},
+		{"POST /v3/kv/put", object[:10_000] + "x", 400},
+	} {
+		runtime.GC()
+		collection := debug.SetGCPercent(-1) // a collection shrinks stacks
+		before := stackBytes()
+		for range connections {
+			m.http = &http.Client{Transport: new(http.Transport)}
+			t.Cleanup(m.http.CloseIdleConnections)
+			resp := m.send(c.request, "", c.body)
+			text, _ := io.ReadAll(resp.Body)
+			_ = resp.Body.Close()
+			if resp.StatusCode != c.status {
+				t.Errorf("%s %.40s: got %d %.200s, want %d", c.request, c.body, resp.StatusCode, text, c.status)
+			}
+		}
+		if growth := (stackBytes() - before) / connections; growth > 1<<20 {
+			t.Errorf("%s %.40s: each idle connection has a stack of %d bytes", c.request, c.body, growth)
+		}
+		debug.SetGCPercent(collection)
+	}
+}
+
+func stackBytes() int64 {
+	var stats runtime.MemStats
+	runtime.ReadMemStats(&stats)
+	return int64(stats.StackInuse)
+}
