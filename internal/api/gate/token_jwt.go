@@ -182,9 +182,10 @@ func (t *jwtTokens) lookup(token string) (user string, revision uint64, ok bool)
 	if r, ok := t.verified.get(token); ok && now.Before(r.expires) {
 		return r.user, r.revision, true
 	}
-	var parsed *jwt.Token
-	var err error
-	deepjson.Isolate(func() { parsed, err = t.parser.Parse(token, func(*jwt.Token) (any, error) { return t.verify, nil }) })
+	if deepjson.IsDeepJWT(token) {
+		return "", 0, false
+	}
+	parsed, err := t.parser.Parse(token, func(*jwt.Token) (any, error) { return t.verify, nil })
 	if err != nil {
 		return "", 0, false
 	}

@@ -87,6 +87,8 @@ func faultOfForm(text string, err error) string {
 	switch parts := strings.Count(text, ".") + 1; {
 	case text == "":
 		return "it is empty"
+	case errors.Is(err, errDeep):
+		return err.Error()
 	case errors.Is(err, jwt.ErrUnmarshalNumericDate):
 		return "the claim exp, nbf or iat is not a number"
 	case strings.ContainsAny(text, `"' `):
@@ -101,18 +103,21 @@ func faultOfForm(text string, err error) string {
 
 func utc(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
+var errDeep = fmt.Errorf("it has more than %d nested objects and arrays", deepjson.MaxDepth)
+
 // parse decodes a JWT without a check of its signature.
 func parse(text string) (token *jwt.JSONWebToken, standard jwt.Claims, all claims, err error) {
-	deepjson.Isolate(func() {
-		if token, err = jwt.ParseSigned(text, algorithms); err != nil {
-			return
-		}
-		var payload json.RawMessage
-		if err = token.UnsafeClaimsWithoutVerification(&standard, &payload); err != nil {
-			return
-		}
-		all, err = parseClaims(payload)
-	})
+	if deepjson.IsDeepJWT(text) {
+		return nil, standard, nil, errDeep
+	}
+	if token, err = jwt.ParseSigned(text, algorithms); err != nil {
+		return nil, standard, nil, err
+	}
+	var payload json.RawMessage
+	if err := token.UnsafeClaimsWithoutVerification(&standard, &payload); err != nil {
+		return nil, standard, nil, err
+	}
+	all, err = parseClaims(payload)
 	return token, standard, all, err
 }
 

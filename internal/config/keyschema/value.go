@@ -10,6 +10,8 @@ import (
 	"strconv"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/concord-kv/concord/internal/text/deepjson"
 )
 
 // kind states how much is known about a value.
@@ -202,7 +204,7 @@ func (b *budget) parse(text string) (*value, error) {
 	if !utf8.ValidString(text) {
 		return nil, errors.New("invalid JSON: the text is not UTF-8")
 	}
-	if err := json.Unmarshal([]byte(text), new(json.RawMessage)); err != nil {
+	if err := deepjson.Unmarshal([]byte(text), new(json.RawMessage)); err != nil {
 		return nil, fmt.Errorf("invalid JSON: %w", err)
 	}
 	decoder := json.NewDecoder(strings.NewReader(text))

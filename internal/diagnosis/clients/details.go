@@ -146,7 +146,9 @@ func faultOfToken(token string) (fault string, isEndedLogin bool) {
 // faultOfJWT reads the claims without verifying them.
 func faultOfJWT(token string) (fault string, isEndedLogin bool) {
 	var claims jwt.RegisteredClaims
-	deepjson.Isolate(func() { _, _, _ = jwt.NewParser().ParseUnverified(token, &claims) }) // unreadable claims stay empty
+	if !deepjson.IsDeepJWT(token) {
+		_, _, _ = jwt.NewParser().ParseUnverified(token, &claims) // unreadable claims stay empty
+	}
 	switch {
 	case claims.Issuer != "":
 		return "it sends the JWT of an issuer as its token, instead of logging in with it", false

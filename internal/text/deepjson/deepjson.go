@@ -2,16 +2,44 @@
 //
 // Package encoding/json recurses, so 20 KB of brackets need a stack of up to 8 MiB. The goroutine
 // of a connection would keep that stack, which no limit of a member counts. Code that a request can
-// reach must therefore use this package for the JSON of clients, including stored values.
+// reach must therefore decode the JSON of clients with this package, also if it is a stored value,
+// or refuse it with [IsDeep].
 package deepjson
 
 import (
 	"bytes"
+	"encoding/base64"
 	"encoding/json"
+	"fmt"
+	"runtime/debug"
+	"strings"
+	"sync"
 )
 
-// harmlessDepth is a nesting for which the stack stays small.
-const harmlessDepth = 32
+// MaxDepth is the greatest nesting that may use the caller's stack.
+const MaxDepth = 128
+
+// IsDeep reports whether the first value of text, which may be invalid, exceeds [MaxDepth].
+func IsDeep(text []byte) bool {
+	if bytes.Count(text, []byte("["))+bytes.Count(text, []byte("{")) <= MaxDepth { // faster than a scan
+		return false
+	}
+	var n Nesting
+	n.Scan(text, MaxDepth)
+	return n.Depth() > MaxDepth
+}
+
+// IsDeepJWT is like [IsDeep] for the header and the payload of a JWT.
+func IsDeepJWT(token string) bool {
+	header, rest, _ := strings.Cut(token, ".")
+	payload, _, _ := strings.Cut(rest, ".")
+	return isDeepPart(header) || isDeepPart(payload)
+}
+
+func isDeepPart(encoded string) bool {
+	text, _ := base64.RawURLEncoding.DecodeString(encoded) // after an error, the valid beginning
+	return IsDeep(text)
+}
 
 // Unmarshal is like [json.Unmarshal].
 func Unmarshal(text []byte, into any) (err error) {
@@ -25,24 +53,30 @@ func Valid(text []byte) (isValid bool) {
 	return isValid
 }
 
-// Run calls decode, which reads text. If text can be deeply nested, it uses [Isolate].
-func Run(text []byte, decode func()) {
-	if bytes.Count(text, []byte("["))+bytes.Count(text, []byte("{")) > harmlessDepth {
-		Isolate(decode)
-	} else {
-		decode()
-	}
-}
+// deepStack lets only one large stack exist at a time. Ordinary texts never wait for it.
+var deepStack sync.Mutex
 
-// Isolate calls decode in a new goroutine, whose stack ends with it, and waits for it. A panic
-// continues in the caller.
-func Isolate(decode func()) {
-	ended := make(chan any)
-	go func() {
-		defer func() { ended <- recover() }()
+// Run calls decode, which reads text, and must not call Run. A deep text gets a new goroutine,
+// whose stack ends with it. A panic there continues in the caller.
+func Run(text []byte, decode func()) {
+	if !IsDeep(text) {
 		decode()
-	}()
-	if value := <-ended; value != nil {
-		panic(value)
+		return
+	}
+	deepStack.Lock()
+	defer deepStack.Unlock()
+	var failure error
+	var decoding sync.WaitGroup
+	decoding.Go(func() {
+		defer func() {
+			if value := recover(); value != nil {
+				failure = fmt.Errorf("%v\n%s", value, debug.Stack())
+			}
+		}()
+		decode()
+	})
+	decoding.Wait()
+	if failure != nil {
+		panic(failure)
 	}
 }

@@ -3,10 +3,12 @@ package strictjson
 import (
 	"errors"
 	"fmt"
+
+	"github.com/concord-kv/concord/internal/text/deepjson"
 )
 
 // MaxDepth is the nesting depth of a request that a member decodes. Each level needs stack memory.
-const MaxDepth = 128
+const MaxDepth = deepjson.MaxDepth
 
 // ErrTooManyElements rejects a request that would need too much memory when it is decoded.
 var ErrTooManyElements = errors.New("the JSON request contains too many elements; split it into several requests")

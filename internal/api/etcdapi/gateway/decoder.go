@@ -77,7 +77,7 @@ type messageBody struct {
 	cancel  context.CancelCauseFunc
 
 	stream  *bufio.Reader // nil until the first message of a stream
-	nesting nesting
+	nesting deepjson.Nesting
 }
 
 // refusal is the status with which a limit has ended a request. On a stream, grpc-gateway would
@@ -215,8 +215,8 @@ func (r *messageReader) Read(p []byte) (int, error) {
 		return 0, err
 	}
 	arrived, _ := b.stream.Peek(int(min(int64(len(p)), left, int64(b.stream.Buffered())))) // cannot fail
-	n, ended := b.nesting.scan(arrived)
-	if b.nesting.isTooDeep() {
+	n, ended := b.nesting.Scan(arrived, maxNesting)
+	if b.nesting.Depth() > maxNesting {
 		return 0, errNesting
 	}
 	r.read, r.ended = r.read+int64(n), ended

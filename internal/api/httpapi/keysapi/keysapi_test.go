@@ -27,9 +27,9 @@ type member struct {
 	http *http.Client
 }
 
-func start(t *testing.T) *member {
+func start(t *testing.T, options ...concord.Option) *member {
 	t.Helper()
-	node, err := concord.Open(t.Context(), t.TempDir(), concord.Name("n1"))
+	node, err := concord.Open(t.Context(), t.TempDir(), append(options, concord.Name("n1"))...)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,6 +1,7 @@
 package keysapi_test
 
 import (
+	"encoding/json"
 	"io"
 	"net/http"
 	"net/url"
@@ -9,7 +10,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/schema"
 )
 
 // A connection of HTTP/1 keeps its goroutine, and no limit of the member counts its stack.
@@ -17,10 +21,17 @@ func TestNestedJSONLeavesNoLargeStack(t *testing.T) {
 	const connections = 10
 	list := strings.Repeat("[", 9990) + strings.Repeat("]", 9990)
 	object := `{"a":` + list + "}"
-	m := start(t)
+	m := start(t, concord.Schemas(schema.Compile))
 	if _, err := kv.Put(t.Context(), m.node, "deep", object); err != nil {
 		t.Fatal(err)
 	}
+	// This is the deepest information that a lock can have. A list of locks would add levels to it.
+	info := json.RawMessage(strings.Repeat("[", 9998) + strings.Repeat("]", 9998))
+	lock, err := coord.Acquire(t.Context(), m.node, "lock", coord.Info(info))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer lock.Release(t.Context())
 	for _, c := range []struct {
 		request, body string
 		status        int
@@ -33,6 +44,9 @@ func TestNestedJSONLeavesNoLargeStack(t *testing.T) {
 		{"PATCH /v1/keys/deep", `{"b":1}`, 200},
 		{"GET /v1/keys/deep", "", 200},
 		{"GET /v1/keys?prefix=deep&where=" + url.QueryEscape("a != nil"), "", 200},
+		{"GET /v1/keys?prefix=deep&where=" + url.QueryEscape("a == a"), "", 200},
+		{"GET /v1/locks", "", 200},
+		{"PUT /v1/cluster/schemas", `{"prefix":"app/","document":"` + list + `"}`, 400},
 		{"POST /v3/kv/put", object[:10_000] + "x", 400},
 	} {
 		runtime.GC()

@@ -9,6 +9,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/layout/lockkey"
+	"github.com/concord-kv/concord/internal/text/deepjson"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -52,6 +53,9 @@ func clients(ctx context.Context, s httpapi.Store, prefix string) (wire.Locks, e
 func locksOf(all []coord.LockInfo) wire.Locks {
 	out := wire.Locks{Locks: []wire.LockClient{}}
 	for _, l := range all {
+		if deepjson.IsDeep(l.Info) { // its encoding needs a large stack, and can fail the whole list
+			l.Info = nil
+		}
 		out.Locks = append(out.Locks, wire.LockClient{LockInfo: l, Lease: l.Lease.String()})
 	}
 	return out
