@@ -132,6 +132,25 @@ func TestBudget(t *testing.T) {
 	}
 }
 
+func TestDeepValues(t *testing.T) {
+	deep := strings.Repeat("[", 129) + strings.Repeat("]", 129)
+	object := `{"a":{"d":` + deep + `,"n":1},"b":{"d":` + deep + `,"n":2},"c":1}`
+	for _, c := range []struct {
+		expression, value string
+		want              error
+	}{
+		{`a != b`, object, ErrTooExpensive},
+		{`value != nil`, object, ErrTooExpensive},
+		{`c == 1`, object, nil},
+		{`value startsWith "["`, deep[:200], nil}, // text, not JSON
+	} {
+		match, err := compile(t, c.expression).Match(&kv.KeyValue{Value: []byte(c.value)})
+		if match != (c.want == nil) || !errors.Is(err, c.want) {
+			t.Errorf("%s: got %t and %v, want the error %v", c.expression, match, err, c.want)
+		}
+	}
+}
+
 func TestErrors(t *testing.T) {
 	for expression, want := range map[string]string{
 		``:                            `it is empty`,

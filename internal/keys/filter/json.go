@@ -39,7 +39,9 @@ func (r *run) readObject() error {
 func (r *run) field(i int) any {
 	if !r.object.decoded[i] {
 		r.object.decoded[i] = true
-		if raw, ok := r.object.raw[r.filter.fields[i]]; ok {
+		if raw, ok := r.object.raw[r.filter.fields[i]]; deepjson.IsDeep(raw) {
+			r.stop(ErrTooExpensive)
+		} else if ok {
 			r.untimed(func() { r.object.values[i], _ = decode(raw) })
 		}
 	}
@@ -52,7 +54,7 @@ func (r *run) value() any {
 		return r.whole
 	}
 	r.decoded = true
-	if len(r.key.Value) > maxJSON {
+	if len(r.key.Value) > maxJSON || deepjson.IsDeep(r.jsonText()) && deepjson.Valid(r.jsonText()) {
 		r.stop(ErrTooExpensive)
 		return nil
 	}
@@ -67,11 +69,13 @@ func (r *run) value() any {
 // decode decodes JSON. It returns the types nil, bool, string, []any, map[string]any and
 // numbers, see [toNumber].
 func decode(data []byte) (_ any, ok bool) {
+	if deepjson.IsDeep(data) { // callers have refused such a text if it is valid
+		return nil, false
+	}
 	d := json.NewDecoder(bytes.NewReader(data))
 	d.UseNumber()
 	var v any
-	deepjson.Run(data, func() { ok = d.Decode(&v) == nil })
-	if !ok {
+	if d.Decode(&v) != nil {
 		return nil, false
 	}
 	if rest := bytes.TrimLeft(data[d.InputOffset():], " \t\r\n"); len(rest) > 0 {

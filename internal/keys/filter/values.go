@@ -5,8 +5,6 @@ import (
 	"math"
 	"math/big"
 	"strings"
-
-	"github.com/concord-kv/concord/internal/text/deepjson"
 )
 
 // exactFloat is the magnitude up to which a float64 represents every integer exactly.
@@ -66,13 +64,7 @@ func toBig(v any) *big.Float {
 	return new(big.Float).SetFloat64(toFloat(v))
 }
 
-func equal(r *run, a, b any) bool { return equalAt(r, a, b, 0) }
-
-// equalAt compares two values that are within depth lists and objects.
-func equalAt(r *run, a, b any, depth int) bool {
-	if depth > deepjson.MaxDepth {
-		r.stop(ErrTooExpensive)
-	}
+func equal(r *run, a, b any) bool {
 	a, b = r.normalize(a), r.normalize(b)
 	if r.err != nil {
 		return false
@@ -88,7 +80,7 @@ func equalAt(r *run, a, b any, depth int) bool {
 			return false
 		}
 		for i := range x {
-			if !equalAt(r, x[i], y[i], depth+1) {
+			if !equal(r, x[i], y[i]) {
 				return false
 			}
 		}
@@ -100,7 +92,7 @@ func equalAt(r *run, a, b any, depth int) bool {
 		}
 		for name, v := range x { // the order does not affect the result
 			w, ok := y[name]
-			if !r.advance(stepsOf(name)) || !ok || !equalAt(r, v, w, depth+1) {
+			if !r.advance(stepsOf(name)) || !ok || !equal(r, v, w) {
 				return false
 			}
 		}

@@ -41,30 +41,26 @@ func isDeepPart(encoded string) bool {
 	return IsDeep(text)
 }
 
-// Unmarshal is like [json.Unmarshal].
+// Unmarshal is like [json.Unmarshal]. Decoding a deep value into an interface takes so long that
+// many calls could overlap, so callers refuse such a value with [IsDeep].
 func Unmarshal(text []byte, into any) (err error) {
-	Run(text, func() { err = json.Unmarshal(text, into) })
+	run(text, func() { err = json.Unmarshal(text, into) })
 	return err
 }
 
 // Valid is like [json.Valid].
 func Valid(text []byte) (isValid bool) {
-	Run(text, func() { isValid = json.Valid(text) })
+	run(text, func() { isValid = json.Valid(text) })
 	return isValid
 }
 
-// deepStack lets only one large stack exist at a time. Ordinary texts never wait for it.
-var deepStack sync.Mutex
-
-// Run calls decode, which reads text, and must not call Run. A deep text gets a new goroutine,
-// whose stack ends with it. A panic there continues in the caller.
-func Run(text []byte, decode func()) {
+// run calls decode, which reads text. A deep text gets a new goroutine, whose stack ends with it. A
+// panic there continues in the caller.
+func run(text []byte, decode func()) {
 	if !IsDeep(text) {
 		decode()
 		return
 	}
-	deepStack.Lock()
-	defer deepStack.Unlock()
 	var failure error
 	var decoding sync.WaitGroup
 	decoding.Go(func() {

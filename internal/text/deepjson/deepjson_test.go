@@ -3,39 +3,17 @@ package deepjson
 import (
 	"encoding/base64"
 	"fmt"
-	"runtime"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
 )
 
 func nested(depth int) []byte { return []byte(strings.Repeat("[", depth) + strings.Repeat("]", depth)) }
 
-func TestDeepTextsAreDecodedOneAtATime(t *testing.T) {
-	var running atomic.Int32
-	var callers sync.WaitGroup
-	for range 50 {
-		callers.Go(func() {
-			Run(nested(MaxDepth+1), func() {
-				defer running.Add(-1)
-				if n := running.Add(1); n > 1 {
-					t.Errorf("%d decoders run at once", n)
-				}
-				runtime.Gosched()
-			})
-		})
+func TestIsDeep(t *testing.T) {
+	wide := []byte("[" + strings.Repeat(`{"a":"[[["},`, 1000) + "1]")
+	if IsDeep(wide) || IsDeep(nested(MaxDepth)) || !IsDeep(nested(MaxDepth+1)) {
+		t.Error("only more than MaxDepth open brackets must count as deep")
 	}
-	callers.Wait()
-}
-
-func TestOrdinaryTextsDoNotWait(t *testing.T) {
-	Run(nested(MaxDepth+1), func() {
-		wide := "[" + strings.Repeat(`{"a":"[[["},`, 1000) + "1]"
-		if !Valid([]byte(wide)) || !Valid(nested(MaxDepth)) {
-			t.Error("a valid text is refused")
-		}
-	})
 }
 
 func TestPanicOfDecoderReachesTheCaller(t *testing.T) {
@@ -44,7 +22,7 @@ func TestPanicOfDecoderReachesTheCaller(t *testing.T) {
 			t.Errorf("got the panic %q, want that of the decoder with its place", text)
 		}
 	}()
-	Run(nested(MaxDepth+1), func() { panic("broken") })
+	run(nested(MaxDepth+1), func() { panic("broken") })
 }
 
 func TestIsDeepJWT(t *testing.T) {
