@@ -20,7 +20,7 @@ type Result struct {
 	// Scanned is the number of keys that were read.
 	Scanned int64
 	// Skipped counts the keys for which the filter could not be evaluated. Their value is too
-	// large, or is not a JSON object. These keys count as not matching.
+	// large or too deep, or is not a JSON object. These keys count as not matching.
 	Skipped int64
 	// Hint is a message for the user if the filter uses a JSON field that no value contains, for
 	// example because its name is misspelled. Otherwise Hint is empty.
