@@ -88,7 +88,7 @@ func find(ctx context.Context, env *cmdutil.Env, r kv.Range, where string) error
 			fmt.Fprintf(env.Err, "%s\n", res.Hint)
 		}
 		if res.Skipped > 0 {
-			fmt.Fprintf(env.Err, "%d of %d keys skipped: their values are not JSON objects, too large, or nested too deeply\n", res.Skipped, res.Scanned)
+			fmt.Fprintf(env.Err, "%d of %d keys skipped: their values are not JSON objects, or too large or deep\n", res.Skipped, res.Scanned)
 		}
 		if res.More {
 			fmt.Fprintln(env.Err, "more keys match; increase --limit to print them")
