@@ -64,7 +64,7 @@ func JSONText(body []byte) ([]byte, error) {
 	text, err := toUTF8(body)
 	switch {
 	case err != nil:
-	case !deepjson.Valid(text):
+	case !deepjson.IsDeep(text) && !deepjson.Valid(text): // Check refuses a deep text more cheaply
 		err = errors.New("the text is not valid JSON")
 	default:
 		err = strictjson.Limits{Depth: strictjson.MaxDepth}.Check(text)

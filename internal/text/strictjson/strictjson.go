@@ -54,6 +54,9 @@ func (l Limits) admit(text []byte, t reflect.Type) error {
 	}
 	r := checker{Reader: NewReader(text), limits: l}
 	if err := r.check(field{Type: t}); err != nil {
+		if l.Depth > 0 && deepjson.IsDeep(text) { // a better error is not worth a large stack
+			return err
+		}
 		return cmp.Or(syntaxError(text), err)
 	}
 	if l.Reserve == nil {

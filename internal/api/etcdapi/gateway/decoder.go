@@ -152,6 +152,8 @@ func readMessage(r io.Reader, announced int64) (json.RawMessage, error) {
 		return text, err
 	case errors.Is(err, io.ErrUnexpectedEOF):
 		return nil, io.ErrUnexpectedEOF
+	case deepjson.IsDeep(body):
+		return nil, errNesting
 	default:
 		return nil, cmp.Or(deepjson.Unmarshal(body, &struct{}{}), err)
 	}
