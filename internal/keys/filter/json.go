@@ -54,7 +54,7 @@ func (r *run) value() any {
 		return r.whole
 	}
 	r.decoded = true
-	if len(r.key.Value) > maxJSON || deepjson.IsDeep(r.jsonText()) && deepjson.Valid(r.jsonText()) {
+	if len(r.key.Value) > maxJSON || isDeepJSON(r.jsonText()) {
 		r.stop(ErrTooExpensive)
 		return nil
 	}
@@ -65,6 +65,9 @@ func (r *run) value() any {
 	}
 	return r.whole
 }
+
+// isDeepJSON returns false for other text with many brackets, which a filter can still read.
+func isDeepJSON(text []byte) bool { return deepjson.IsDeep(text) && deepjson.Valid(text) }
 
 // decode decodes JSON. It returns the types nil, bool, string, []any, map[string]any and
 // numbers, see [toNumber].

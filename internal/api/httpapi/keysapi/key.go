@@ -108,8 +108,9 @@ func shown(key []byte) string {
 // valid UTF-8 is text, and everything else is binary. The type is never HTML, so that a browser
 // does not execute scripts in a value.
 func contentType(value []byte) []string {
+	opensBracket := len(value) > 0 && (value[0] == '{' || value[0] == '[')
 	switch {
-	case len(value) > 0 && (value[0] == '{' || value[0] == '[') && deepjson.Valid(value):
+	case opensBracket && deepjson.Valid(value):
 		return jsonType
 	case utf8.Valid(value):
 		return textType
