@@ -38,7 +38,7 @@ type connection struct {
 	session *session
 	running sync.WaitGroup
 	attempt atomic.Pointer[dialAttempt] // the last one, or nil
-	// isPostponed is true if the last call of the dialer has got no token, and made no attempt.
+	// isPostponed is true if the last call of the dialer has made no attempt.
 	isPostponed atomic.Bool
 
 	// stream is the gRPC stream on which new calls are sent, several in one message. It is nil

@@ -16,43 +16,41 @@ import (
 )
 
 var (
-	errNoSocket = &net.OpError{Op: "dial", Net: "tcp", Err: os.ErrDeadlineExceeded}
-	errNoToken  = &net.OpError{Op: "dial", Net: "tcp", Err: errors.New("postponed, because earlier attempts have timed out")}
+	errNoSocket  = &net.OpError{Op: "dial", Net: "tcp", Err: os.ErrDeadlineExceeded}
+	errPostponed = &net.OpError{Op: "dial", Net: "tcp", Err: errors.New("postponed, because earlier attempts have failed")}
 )
 
 // dialAttempt is one attempt to connect, with its handshakes of TCP, TLS and HTTP/2.
 type dialAttempt struct {
-	endpoint  *endpoint
-	began     time.Time
-	hasSocket atomic.Bool // the handshake of TCP is complete
-	hasEnded  atomic.Bool
+	endpoint   *endpoint
+	began      time.Time
+	endedCalls uint64      // of the endpoint, when the attempt began
+	hasSocket  atomic.Bool // the handshake of TCP is complete
+	hasEnded   atomic.Bool
 }
 
-// beginAttempt waits until the client may connect to e. If the last attempt has timed out, that
-// needs a token, and isNeeded must report that a call wants the connection. The wait leaves half of
-// the time to the attempt. servesRenewals says whether a renewal can depend on the connection.
+// beginAttempt waits until isNeeded reports true, and for a token if the last attempt to connect to
+// e has timed out. The wait leaves half of the time to the attempt. servesRenewals says whether a
+// renewal can depend on the connection.
 func (e *endpoint) beginAttempt(ctx context.Context, servesRenewals bool, isNeeded func() bool) (*dialAttempt, error) {
 	c := e.client
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.handshakeTimeout/2)
 	defer cancel()
-	for e.dialTimedOut.Load() != nil && !isNeeded() {
-		if !retry.Sleep(ctx, c.budget.retryPause()) {
-			return nil, errNoToken
+	for !isNeeded() {
+		if !retry.Sleep(ctx, min(c.budget.retryPause(), c.cfg.MaxBackoff)) {
+			return nil, errPostponed
 		}
 	}
 	if !c.payForRedial(ctx, e, servesRenewals) {
-		return nil, errNoToken
+		return nil, errPostponed
 	}
-	return &dialAttempt{endpoint: e, began: time.Now()}, nil
+	return &dialAttempt{endpoint: e, began: time.Now(), endedCalls: e.endedCalls.Load()}, nil
 }
 
 // openSocket begins the next attempt of a gRPC connection to e.
 func (c *connection) openSocket(ctx context.Context, e *endpoint, timeout time.Duration) (net.Conn, error) {
-	// After a failure, gRPC dials by itself, and calls fail at once instead of waiting.
-	ended := e.endedCalls.Load()
-	a, err := e.beginAttempt(ctx, true, func() bool {
-		return c.GetState() != connectivity.TransientFailure || e.endedCalls.Load() != ended
-	})
+	endedCalls := e.endedCalls.Load()
+	a, err := e.beginAttempt(ctx, true, func() bool { return c.isNeeded(e, endedCalls) })
 	c.isPostponed.Store(err != nil)
 	if err != nil {
 		return nil, err
@@ -66,6 +64,26 @@ func (c *connection) openSocket(ctx context.Context, e *endpoint, timeout time.D
 	a.hasSocket.Store(true)
 	return socket, nil
 }
+
+// isNeeded reports whether an attempt of gRPC may begin, which gRPC has requested when e had the
+// given number of ended calls. After a failure, gRPC dials by itself, and calls fail at once instead
+// of waiting. Only an ended call then shows that the client still wants the connection.
+func (c *connection) isNeeded(e *endpoint, endedCalls uint64) bool {
+	last := c.attempt.Load()
+	switch {
+	case c.GetState() != connectivity.TransientFailure:
+		return true
+	case e.dialTimedOut.Load() != nil: // the calls that have waited for the last attempt do not count
+		return e.endedCalls.Load() != endedCalls
+	case e.isLeft() && last != nil:
+		return e.endedCalls.Load() != last.endedCalls
+	}
+	return true
+}
+
+// isLeft reports whether the client needs a connection to e only for a call. It connects to a
+// learned endpoint in advance, because the check of its identity needs a quorum.
+func (e *endpoint) isLeft() bool { return e != e.client.current.Load() && !e.isLearned() }
 
 // fail ends the attempt. Each late failure counts as a timeout, because a member whose own limit
 // for the handshake has passed simply closes the connection.
@@ -162,15 +180,13 @@ func (c *Client) takeForConnection() bool {
 // stopDialing ends gRPC's attempts to connect to an unused endpoint, unless one is under way. There
 // are two reasons:
 //   - The client has left the endpoint. All former clients of a member would otherwise greet its
-//     return with handshakes that they do not need. A learned endpoint is exempt, because the
-//     check of its identity needs a quorum, and should therefore precede the next failure.
+//     return with handshakes that they do not need.
 //   - The next attempt costs a token. The next call should pay and wait for it, not fail at once.
 func (c *Client) stopDialing(e *endpoint) {
 	conn := e.conn.Load()
-	isLeft := e != c.current.Load() && !e.isLearned()
 	hasFailed := conn.GetState() == connectivity.TransientFailure && conn.runningAttempt() == nil
 	costsToken := e.dialTimedOut.Load() != nil
-	if hasFailed && (isLeft || costsToken) {
+	if hasFailed && (e.isLeft() || costsToken) {
 		e.reconnect(conn) // the new connection is idle until its first call
 	}
 }

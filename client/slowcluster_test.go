@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -136,5 +137,36 @@ func testClientStopsDialing(t *testing.T) {
 	stop()
 	if _, err := kv.Put(t.Context(), c, "a", "c"); err == nil || down.accepted.Load() == before {
 		t.Errorf("after the next failure, the client has not tried the first member again; error: %v", err)
+	}
+}
+
+// gRPC's own retries would cost each client of a fleet eight attempts for each question.
+func TestMemberThatIsDownIsDialedOnlyForCalls(t *testing.T) {
+	start := func(t *testing.T, isDownFirst bool) (*closingListener, *client.Client) {
+		down := &closingListener{Listener: virtual.Listen(t)}
+		t.Cleanup(func() { _ = down.Close() })
+		go down.run()
+		slow, _ := serve(t, &slowRenewals{Store: kvtest.NewModel(kv.Limits{}), delay: 2500 * time.Millisecond}, server.Config{})
+		endpoints := []string{slow, down.Addr().String()}
+		if isDownFirst {
+			slices.Reverse(endpoints)
+		}
+		return down, open(t, client.Config{Endpoints: endpoints})
+	}
+	for name, isDownFirst := range map[string]bool{"a failover": true, "the copy of a renewal": false} {
+		virtual.Subtest(t, name, func(t *testing.T) {
+			down, c := start(t, isDownFirst)
+			lease, err := c.Grant(t.Context(), kv.Grant{TTL: time.Hour})
+			if err == nil && !isDownFirst {
+				_, err = c.KeepAlive(t.Context(), lease.ID)
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(time.Minute)
+			if n := down.accepted.Load(); n < 1 || n > 2 {
+				t.Errorf("the member has received %d connections, want 1 or 2", n)
+			}
+		})
 	}
 }
