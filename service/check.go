@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/registry/target"
+	"github.com/concord-kv/concord/internal/text/deepjson"
 	"github.com/concord-kv/concord/internal/text/duration"
 )
 
@@ -196,6 +197,9 @@ func (c Check) MarshalJSON() ([]byte, error) {
 // UnmarshalJSON rejects unknown fields, because a misspelled field would change the result of the
 // check.
 func (c *Check) UnmarshalJSON(text []byte) error {
+	if deepjson.IsDeep(text) {
+		return invalidf("the check has more than %d nested objects and arrays", deepjson.MaxDepth)
+	}
 	var j jsonCheck
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.DisallowUnknownFields()

@@ -1,22 +1,20 @@
-// Package deepjson reads JSON that may be deeply nested, without growing the caller's stack.
+// Package deepjson reads JSON that may be deeply nested, without a large stack.
 //
-// Package encoding/json recurses, so 20 KB of brackets need a stack of up to 8 MiB. The goroutine
-// of a connection would keep that stack, which no limit of a member counts. Code that a request can
-// reach must therefore decode the JSON of clients with this package, also if it is a stored value,
-// or refuse it with [IsDeep].
+// Package encoding/json recurses, so 20 KB of brackets need a stack of up to 8 MiB, which no limit
+// of a member counts. Code that a request can reach must therefore decode the JSON of clients with
+// this package, also if it is a stored value, or refuse it with [IsDeep].
 package deepjson
 
 import (
 	"bytes"
 	"encoding/base64"
 	"encoding/json"
-	"fmt"
-	"runtime/debug"
+	"encoding/json/jsontext"
+	jsonv2 "encoding/json/v2"
 	"strings"
-	"sync"
 )
 
-// MaxDepth is the greatest nesting that may use the caller's stack.
+// MaxDepth is the greatest nesting that a decoder may follow by recursion.
 const MaxDepth = 128
 
 // IsDeep reports whether the first value of text, which may be invalid, exceeds [MaxDepth].
@@ -41,38 +39,67 @@ func isDeepPart(encoded string) bool {
 	return IsDeep(text)
 }
 
-// Unmarshal is like [json.Unmarshal]. Decoding a deep value into an interface takes so long that
-// many calls could overlap, so callers refuse such a value with [IsDeep].
-func Unmarshal(text []byte, into any) (err error) {
-	run(text, func() { err = json.Unmarshal(text, into) })
-	return err
-}
-
 // Valid is like [json.Valid].
-func Valid(text []byte) (isValid bool) {
-	run(text, func() { isValid = json.Valid(text) })
-	return isValid
+func Valid(text []byte) bool {
+	if !IsDeep(text) {
+		return json.Valid(text)
+	}
+	d := newDecoder(text)
+	return d.SkipValue() == nil && len(bytes.TrimLeft(text[d.InputOffset():], " \t\r\n")) == 0
 }
 
-// run calls decode, which reads text. A deep text gets a new goroutine, whose stack ends with it. A
-// panic there continues in the caller.
-func run(text []byte, decode func()) {
+// Unmarshal is like [json.Unmarshal], but the errors for a deep text can differ.
+//
+// A deep value still needs a large stack if its target is an interface, or has a method
+// UnmarshalJSON that recurses. Refuse such a value with [IsDeep].
+func Unmarshal(text []byte, into any) error {
 	if !IsDeep(text) {
-		decode()
-		return
+		return json.Unmarshal(text, into)
 	}
-	var failure error
-	var decoding sync.WaitGroup
-	decoding.Go(func() {
-		defer func() {
-			if value := recover(); value != nil {
-				failure = fmt.Errorf("%v\n%s", value, debug.Stack())
+	shallow, err := withoutDeepLevels(text)
+	if err != nil {
+		return err
+	}
+	// Only two kinds of targets can keep the blanked levels. They receive the original text.
+	original := func(d *jsontext.Decoder) []byte {
+		value, _ := d.ReadValue() // the syntax was checked before the first call
+		end := int(d.InputOffset())
+		return text[end-len(value) : end]
+	}
+	targets := jsonv2.JoinUnmarshalers(
+		jsonv2.UnmarshalFromFunc(func(d *jsontext.Decoder, to json.Unmarshaler) error { return to.UnmarshalJSON(original(d)) }),
+		jsonv2.UnmarshalFromFunc(func(d *jsontext.Decoder, to *any) error { return json.Unmarshal(original(d), to) }),
+	)
+	return jsonv2.Unmarshal(shallow, into, json.DefaultOptionsV1(), jsonv2.WithUnmarshalers(targets))
+}
+
+// withoutDeepLevels returns a copy of text, in whose first value spaces replace the content of the
+// objects and arrays beyond [MaxDepth]. All offsets stay the same.
+func withoutDeepLevels(text []byte) ([]byte, error) {
+	shallow := bytes.Clone(text)
+	d := newDecoder(text)
+	var contentStart int64
+	for {
+		token, err := d.ReadToken()
+		if err != nil {
+			return nil, err
+		}
+		opens := token.Kind() == '{' || token.Kind() == '['
+		closes := token.Kind() == '}' || token.Kind() == ']'
+		switch depth := d.StackDepth(); {
+		case depth == 0:
+			return shallow, nil
+		case opens && depth == MaxDepth+1:
+			contentStart = d.InputOffset()
+		case closes && depth == MaxDepth:
+			for i := contentStart; i < d.InputOffset()-1; i++ {
+				shallow[i] = ' '
 			}
-		}()
-		decode()
-	})
-	decoding.Wait()
-	if failure != nil {
-		panic(failure)
+		}
 	}
+}
+
+// newDecoder accepts the same texts as encoding/json. Only its method ReadValue recurses.
+func newDecoder(text []byte) *jsontext.Decoder {
+	return jsontext.NewDecoder(bytes.NewBuffer(text), jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
 }

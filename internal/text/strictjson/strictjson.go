@@ -65,11 +65,12 @@ func (l Limits) admit(text []byte, t reflect.Type) error {
 	return l.Reserve(r.elements)
 }
 
+// syntaxError needs a large stack for a deep text that is invalid.
 func syntaxError(text []byte) error {
 	if deepjson.Valid(text) {
 		return nil
 	}
-	return explain(text, deepjson.Unmarshal(text, new(json.RawMessage)))
+	return explain(text, json.Unmarshal(text, new(json.RawMessage)))
 }
 
 // explain rewords an error of [json.Unmarshal], which may be nil.

@@ -38,6 +38,7 @@ var kinds = []kind{
 	{"elements", false, elements(80_000), 90, []string{"POST /v1/txn", "POST /v3/kv/txn", "POST /v1/cluster/schemas/check"}},
 	{"elements in UTF-16", false, inUTF16(elements(1_000_000)), 12, []string{"POST /v1/txn"}},
 	{"nested JSON", false, nestedJSON, 600, []string{"PATCH /v1/keys/own/a", "POST /v3/kv/txn", "PUT /v1/cluster/schemas"}},
+	{"nested value", false, nestedValue, 600, []string{"POST /v1/txn"}},
 	{"nested filter", false, nestedFilter, 60, []string{"GET /v1/keys"}},
 	{"passwords", false, text(`{"name":"nobody","password":"wrong"}`), 90, []string{"POST /v3/auth/authenticate"}},
 
@@ -72,6 +73,11 @@ func elements(n int) func(string) payload {
 
 func nestedJSON(string) payload {
 	return payload{body: []byte(`{"schema":` + strings.Repeat("[", 9990) + strings.Repeat("]", 9990) + "}")}
+}
+
+// nestedValue returns a valid transaction. The limit of levels does not apply to its value.
+func nestedValue(string) payload {
+	return payload{body: []byte(`{"then":[{"put":"own/a","value":` + strings.Repeat("[", 9990) + strings.Repeat("]", 9990) + "}]}")}
 }
 
 func nestedFilter(string) payload {

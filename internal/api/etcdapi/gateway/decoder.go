@@ -155,7 +155,7 @@ func readMessage(r io.Reader, announced int64) (json.RawMessage, error) {
 	case deepjson.IsDeep(body):
 		return nil, errNesting
 	default:
-		return nil, cmp.Or(deepjson.Unmarshal(body, &struct{}{}), err)
+		return nil, cmp.Or(json.Unmarshal(body, &struct{}{}), err)
 	}
 }
 

@@ -3,9 +3,7 @@ package keysapi_test
 import (
 	"encoding/json"
 	"io"
-	"net/http"
 	"net/url"
-	"runtime"
 	"runtime/debug"
 	"strings"
 	"testing"
@@ -14,15 +12,19 @@ import (
 	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/schema"
+	"github.com/concord-kv/concord/service"
 )
 
-// A connection of HTTP/1 keeps its goroutine, and no limit of the member counts its stack.
-func TestNestedJSONLeavesNoLargeStack(t *testing.T) {
-	const connections = 10
+// No limit of the member counts stacks. If one is too large, this test ends with a stack overflow.
+func TestNestedJSONNeedsNoLargeStack(t *testing.T) {
 	list := strings.Repeat("[", 9990) + strings.Repeat("]", 9990)
 	object := `{"a":` + list + "}"
 	m := start(t, concord.Schemas(schema.Compile))
 	if _, err := kv.Put(t.Context(), m.node, "deep", object); err != nil {
+		t.Fatal(err)
+	}
+	check := `{"address":"a","check":{"url":` + strings.Repeat("[", 4000) + strings.Repeat("]", 4000) + "}}"
+	if _, err := kv.Put(t.Context(), m.node, service.Prefix+"web/a", check); err != nil {
 		t.Fatal(err)
 	}
 	// This is the deepest information that a lock can have. A list of locks would add levels to it.
@@ -32,6 +34,7 @@ func TestNestedJSONLeavesNoLargeStack(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer lock.Release(t.Context())
+	defer debug.SetMaxStack(debug.SetMaxStack(256 << 10))
 	for _, c := range []struct {
 		request, body string
 		status        int
@@ -45,32 +48,16 @@ func TestNestedJSONLeavesNoLargeStack(t *testing.T) {
 		{"GET /v1/keys/deep", "", 200},
 		{"GET /v1/keys?prefix=deep&where=" + url.QueryEscape("a != nil"), "", 200},
 		{"GET /v1/keys?prefix=deep&where=" + url.QueryEscape("a == a"), "", 200},
+		{"GET /v1/services/web", "", 200},
 		{"GET /v1/locks", "", 200},
 		{"PUT /v1/cluster/schemas", `{"prefix":"app/","document":"` + list + `"}`, 400},
 		{"POST /v3/kv/put", object[:10_000] + "x", 400},
 	} {
-		runtime.GC()
-		collection := debug.SetGCPercent(-1) // a collection shrinks stacks
-		before := stackBytes()
-		for range connections {
-			m.http = &http.Client{Transport: new(http.Transport)}
-			t.Cleanup(m.http.CloseIdleConnections)
-			resp := m.send(c.request, "", c.body)
-			text, _ := io.ReadAll(resp.Body)
-			_ = resp.Body.Close()
-			if resp.StatusCode != c.status {
-				t.Errorf("%s %.40s: got %d %.200s, want %d", c.request, c.body, resp.StatusCode, text, c.status)
-			}
+		resp := m.send(c.request, "", c.body)
+		text, _ := io.ReadAll(resp.Body)
+		_ = resp.Body.Close()
+		if resp.StatusCode != c.status {
+			t.Errorf("%s %.40s: got %d %.200s, want %d", c.request, c.body, resp.StatusCode, text, c.status)
 		}
-		if growth := (stackBytes() - before) / connections; growth > 1<<20 {
-			t.Errorf("%s %.40s: each idle connection has a stack of %d bytes", c.request, c.body, growth)
-		}
-		debug.SetGCPercent(collection)
 	}
-}
-
-func stackBytes() int64 {
-	var stats runtime.MemStats
-	runtime.ReadMemStats(&stats)
-	return int64(stats.StackInuse)
 }
