@@ -90,17 +90,8 @@ func (h *Hasher) withSlots(ctx context.Context, memory uint32, f func()) error {
 	}
 	defer h.queue.Leave(slots)
 	f()
-	makeRoomFor(int64(memory) << 10)
+	resources.MakeRoomFor(int64(memory) << 10) // or one slot could hold the memory of three hashes
 	return nil
-}
-
-// makeRoomFor frees the memory of finished hashes if a further one would exceed Go's soft memory
-// limit. The runtime would allocate it first, so that one slot could hold the memory of three.
-func makeRoomFor(bytes int64) {
-	used, limit := resources.RuntimeMemory()
-	if bytes > 0 && used+bytes > limit {
-		runtime.GC()
-	}
 }
 
 // Hash returns the hash of a new password.

@@ -58,5 +58,6 @@
 // passes the member's queues again, whose calls never wait for these two stages.
 //
 // A request is large above [LargeMessage], and then skips the stages "arrived" and "running".
-// Large HTTP requests that wait before their body may hold half of the possible connections.
+// Large HTTP requests that wait before their body may hold half of the possible connections. Near
+// the memory limit, a request that reserves more than an eighth of it first collects garbage.
 package limits

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/api/gate"
+	"github.com/concord-kv/concord/internal/sys/resources"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -60,6 +61,19 @@ func (l *Limits) reserveRequest(ctx context.Context, from *Account, size int64, 
 	}
 	r.uploading.Store(true)
 	return r, nil
+}
+
+// collectBefore frees the copies of earlier requests before one that has reserved size bytes. No
+// pool counts them, and on a busy machine, a collection in the background can outlast several
+// requests. For smaller ones, the reserve of the memory limit is enough.
+func (l *Limits) collectBefore(size int64) {
+	if l.opts.Stats == nil {
+		return
+	}
+	limit := resources.Budget(l.memoryUsage().Limit)
+	if limit > 0 && size > limit.Reserve() {
+		resources.MakeRoomFor(size * peakCopies / RequestCopies)
+	}
 }
 
 // reserveBeforeBody is reserveRequest for an HTTP request that holds only its connection. Above its
@@ -190,6 +204,9 @@ func (b *largeBody) wait() (err error) {
 		b.refused = errors.Is(err, kv.ErrOverloaded)
 	} else {
 		b.memory, err = b.limits.reserveRequest(b.request.Context(), c, size, b.arriving)
+	}
+	if err == nil && b.request.ContentLength > 0 {
+		b.limits.collectBefore(size)
 	}
 	b.waited += time.Since(start)
 	_ = b.control.SetReadDeadline(time.Now().Add(bodyGrace)) // the old deadline may have passed

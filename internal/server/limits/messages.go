@@ -17,6 +17,7 @@ func (l *Limits) ReserveMessage(ctx context.Context, from *Account, size int64, 
 	if err != nil {
 		return nil, etcdapi.StatusOf(err)
 	}
+	l.collectBefore(r.size)
 	return r, nil
 }
 
@@ -39,5 +40,6 @@ func (l *Limits) ReserveDecompressed(ctx context.Context, compressed, decompress
 	if err != nil {
 		return nil, etcdapi.StatusOf(err)
 	}
+	l.collectBefore(r.size)
 	return func() { l.Decompressed.Release(r) }, nil
 }
