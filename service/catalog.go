@@ -225,13 +225,20 @@ func (c *Catalog) Names() []string { return slices.Sorted(maps.Keys(c.services))
 
 // Service returns one service. The name must be in lower case. An unknown service has no instances.
 func (c *Catalog) Service(name string) Service {
+	return c.instancesOf(name, slices.Sorted(maps.Keys(c.services[name])))
+}
+
+// instancesOf returns a service with only the given IDs, which must be sorted.
+func (c *Catalog) instancesOf(name string, ids []string) Service {
 	entries := c.services[name]
-	s := Service{Name: name, Instances: make([]Instance, 0, len(entries))}
-	for _, id := range slices.Sorted(maps.Keys(entries)) {
+	s := Service{Instances: make([]Instance, 0, len(ids))}
+	for _, id := range ids {
 		e := entries[id]
+		if e == nil {
+			continue
+		}
 		if in, ok := e.get(); ok {
 			s.Instances = append(s.Instances, in)
-			s.MassFailure = s.MassFailure || in.Retained
 		} else if e.disabled != "" {
 			s.Stopped = append(s.Stopped, StoppedInstance{id, e.disabled})
 		} else if e.crashed != nil {
@@ -241,5 +248,17 @@ func (c *Catalog) Service(name string) Service {
 			s.Invalid = append(s.Invalid, *e.invalid)
 		}
 	}
+	s.complete(name)
 	return s
+}
+
+// complete sets the name of s, and what follows from its instances.
+func (s *Service) complete(name string) {
+	s.Name = name
+	if s.Instances == nil {
+		s.Instances = []Instance{} // an empty list in JSON
+	}
+	for i := range s.Instances {
+		s.MassFailure = s.MassFailure || s.Instances[i].Retained
+	}
 }

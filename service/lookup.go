@@ -96,7 +96,7 @@ func Watch(ctx context.Context, s kv.Store, name string, level ...kv.ReadLevel) 
 			yield(Service{}, err)
 			return
 		}
-		w := &watcher{name: name, changed: make(chan struct{}, 1)}
+		w := &watcher{catalog: liveCatalog{name: name}, changed: make(chan struct{}, 1)}
 		ctx, cancel := context.WithCancel(ctx)
 		var following sync.WaitGroup
 		defer following.Wait()
@@ -104,11 +104,12 @@ func Watch(ctx context.Context, s kv.Store, name string, level ...kv.ReadLevel) 
 		following.Go(func() { w.follow(ctx, s, levelOf(level)) })
 		var last Service
 		for range w.changed {
-			next := w.service()
+			next, isChanged := w.next(last)
 			if halved(last, next) && retry.SleepWhileOpen(ctx, s, massFailureDelay) {
-				next = w.service()
+				next, _ = w.next(next)
+				isChanged = !reflect.DeepEqual(last, next)
 			}
-			if reflect.DeepEqual(last, next) {
+			if !isChanged {
 				continue
 			}
 			last.copyFrom(next) // the caller may change the lists of next
@@ -154,23 +155,22 @@ func halved(before, after Service) bool {
 // watcher keeps a local copy of one service up to date for Watch. It runs in the background, so it
 // receives changes even while the caller of Watch processes an earlier result.
 type watcher struct {
-	name    string
 	changed chan struct{} // closed when follow has returned
 	err     error         // set before changed is closed
 
 	mu      sync.Mutex
-	catalog Catalog
+	catalog liveCatalog
 }
 
-func (w *watcher) service() Service {
+func (w *watcher) next(last Service) (_ Service, isChanged bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.catalog.Service(w.name)
+	return w.catalog.next(last)
 }
 
 func (w *watcher) follow(ctx context.Context, s kv.Store, level kv.ReadLevel) {
 	defer close(w.changed)
-	prefix := servicekey.ServicePrefix(w.name)
+	prefix := servicekey.ServicePrefix(w.catalog.name)
 	for view, err := range keymirror.Views(ctx, s, prefix, keymirror.Prefix(prefix, level)) {
 		if err != nil {
 			w.err = err
@@ -179,9 +179,9 @@ func (w *watcher) follow(ctx context.Context, s kv.Store, level kv.ReadLevel) {
 		w.mu.Lock()
 		for _, name := range view.Changed {
 			if k, exists := view.Keys[name]; exists {
-				w.catalog.Put(k)
+				w.catalog.set(prefix+name, &k)
 			} else {
-				w.catalog.Delete(prefix + name)
+				w.catalog.set(prefix+name, nil)
 			}
 		}
 		w.mu.Unlock()
