@@ -20,6 +20,9 @@ var (
 	errPostponed = &net.OpError{Op: "dial", Net: "tcp", Err: errors.New("postponed, because earlier attempts have failed")}
 )
 
+// maxNeedPause is the longest time in which a postponed attempt notices that a call needs it.
+const maxNeedPause = 250 * time.Millisecond
+
 // dialAttempt is one attempt to connect, with its handshakes of TCP, TLS and HTTP/2.
 type dialAttempt struct {
 	endpoint   *endpoint
@@ -37,7 +40,7 @@ func (e *endpoint) beginAttempt(ctx context.Context, servesRenewals bool, isNeed
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.handshakeTimeout/2)
 	defer cancel()
 	for !isNeeded() {
-		if !retry.Sleep(ctx, min(c.budget.retryPause(), c.cfg.MaxBackoff)) {
+		if !retry.Sleep(ctx, min(c.budget.retryPause(), maxNeedPause)) {
 			return nil, errPostponed
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/concordtest"
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
@@ -169,4 +170,23 @@ func TestMemberThatIsDownIsDialedOnlyForCalls(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestCallFindsMemberThatHasReturned(t *testing.T) {
+	virtual.Run(t, func(t *testing.T) {
+		node := concordtest.Start(t, 1).Node(0)
+		first, second := startBusyMember(t, node, 0), startBusyMember(t, node, 0)
+		c := open(t, client.Config{Endpoints: []string{first.address(), second.address()}, Stall: time.Minute, MaxBackoff: time.Minute})
+		first.kill()
+		if err := readOnce(t, c, 0); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Second)
+		first.start()
+		second.kill()
+		began := time.Now()
+		if err := readOnce(t, c, 0); err != nil || time.Since(began) > time.Second {
+			t.Errorf("the read has taken %v, with the error %v", time.Since(began), err)
+		}
+	})
 }
