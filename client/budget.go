@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"math/rand/v2"
 	"sync/atomic"
 	"time"
 
@@ -12,8 +13,11 @@ const (
 	budgetTokens = 6
 	// renewalTokens is the part of the budget that only renewals of leases may use.
 	renewalTokens = 3
+	commonTokens  = budgetTokens - renewalTokens
 	// stallsPerToken is the time in which one token returns, as a multiple of [Config.Stall].
 	stallsPerToken = 5
+	// maxPauseStalls limits each pause of work that waits for a token, in the same unit.
+	maxPauseStalls = 2
 	// responsesPerToken is the number of prompt responses that return one token.
 	responsesPerToken = 10
 )
@@ -37,11 +41,22 @@ func newBudget(stall time.Duration) *budget {
 
 func (b *budget) tokenTime() time.Duration { return stallsPerToken * b.stall }
 
-// retryPause is the time after which work that got no token should ask again.
+// retryPause is the time after which waiting work looks at its conditions again.
 func (b *budget) retryPause() time.Duration { return b.stall / 4 }
 
+// pauseFor returns the time after which work that got none of its tokens should ask again. The
+// random part gives all waiting work the same chance. The limit notices tokens that return early.
+func (b *budget) pauseFor(tokens time.Duration) time.Duration {
+	untilFull := time.Duration(b.fullAt.Load()) - time.Since(b.began)
+	untilToken := untilFull - (tokens-1)*b.tokenTime()
+	if untilToken < b.retryPause() {
+		return b.retryPause()
+	}
+	return min(untilToken, maxPauseStalls*b.stall) + rand.N(b.retryPause()+1)
+}
+
 // take reports whether it has taken a token for work other than a renewal.
-func (b *budget) take() bool { return b.takeOf(budgetTokens - renewalTokens) }
+func (b *budget) take() bool { return b.takeOf(commonTokens) }
 
 // takeForRenewal reports whether it has taken a token.
 func (b *budget) takeForRenewal() bool { return b.takeOf(budgetTokens) }
@@ -67,7 +82,7 @@ func (b *budget) await(ctx context.Context) bool {
 		if b.take() {
 			return true
 		}
-		retry.Sleep(ctx, b.retryPause())
+		retry.Sleep(ctx, b.pauseFor(commonTokens))
 	}
 	return false
 }

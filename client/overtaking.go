@@ -60,7 +60,9 @@ func (c *Client) awaitOvertaking(ctx context.Context, e *endpoint, overtaken <-c
 			joined = c.joinComparison(e, patience)
 		}
 		var again <-chan time.Time
-		if joined == nil || !joined.hasWinner() {
+		if joined == nil {
+			again = time.After(c.budget.pauseFor(commonTokens))
+		} else if !joined.hasWinner() {
 			again = time.After(c.budget.retryPause())
 		}
 		select {

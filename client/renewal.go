@@ -99,7 +99,7 @@ func (r *renewal) copyWhileWaiting(ctx context.Context, slow *endpoint, overtake
 				go r.sendCopy(slow, current)
 			}
 		} else if !r.startCopy(slow) {
-			pause = c.budget.retryPause()
+			pause = c.budget.pauseFor(budgetTokens)
 		}
 		select {
 		case <-time.After(pause):
