@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -19,6 +20,7 @@ import (
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/concordtest"
+	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/internal/sys/workqueue"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/poll"
@@ -113,6 +115,28 @@ func TestAdmittedLocksFinish(t *testing.T) {
 		if got := <-result; !strings.HasPrefix(got, "200") {
 			t.Errorf("%s: %s", path, got)
 		}
+	}
+}
+
+// The member renews the short TTL of a waiter whose lease is long.
+func TestAdmittedWaiterKeepsItsPlace(t *testing.T) {
+	t.Parallel()
+	m, s, _ := startCrowded(t, Config{})
+	holder, err := coord.Acquire(t.Context(), m.Node, "a")
+	must(t, err)
+	result := make(chan int, 1)
+	go func() {
+		code, _ := webClientOf(s).exchange(t.Context(), http.MethodPost, "/v1/locks/a?wait=1m&ttl=1h", strings.NewReader(""))
+		result <- code
+	}()
+	poll.Until(t, "a renewal of the waiter's key", func() bool {
+		keys, _ := m.Node.Range(t.Context(), kv.Range{Key: []byte("a/"), End: []byte("a0")}) // an error finds no keys
+		isRenewed := slices.ContainsFunc(keys.KVs, func(k kv.KeyValue) bool { return k.Version > 1 })
+		return isRenewed || m.refusedCalls.Load() > 0
+	})
+	must(t, holder.Release(t.Context()))
+	if code, refused := <-result, m.refusedCalls.Load(); code != http.StatusOK || refused > 0 {
+		t.Errorf("got the status %d after %d refused steps", code, refused)
 	}
 }
 

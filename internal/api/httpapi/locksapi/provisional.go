@@ -7,6 +7,7 @@ import (
 
 	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/internal/keys/retry"
+	"github.com/concord-kv/concord/internal/sys/workqueue"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -28,10 +29,10 @@ func (s *clientStore) acquire(ctx context.Context, name string, value *string, o
 	defer cancel(nil)
 	if s.provisional {
 		// While the client waits for the lock, keep renewing the short TTL of its lock key; see
-		// provisionalTTL.
+		// provisionalTTL. A refusal would cost the client its place in the queue.
 		refresher.Go(func() {
 			for retry.Sleep(ctx, refreshInterval) {
-				if err := s.refresh(ctx); err != nil && !retry.Temporary(err) {
+				if err := s.refresh(workqueue.Started(ctx)); err != nil && !retry.Temporary(err) {
 					cancel(err)
 				}
 			}
