@@ -3,7 +3,10 @@ package clientv3
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
 	"net"
+	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -15,13 +18,76 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
+	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/server"
 )
 
-// After a reconnection, the client logs in and opens its streams while other programs of the same
-// user and address exhaust the rate limit.
+// Other programs of the same user and address exhaust the rate limit.
 func TestWatchAndMutexSurviveAReconnectionAboveTheRate(t *testing.T) {
+	node, cfg := openNode(t), listening(t)
+	cfg.Clients = server.ClientLimits{Rate: 20}
+	runServer(t, node, node, cfg)
+	anonymous := clientOf(t, cfg)
+	reconnectDuringLoad(t, node, anonymous, func(c *clientv3.Client) (senders []sender) {
+		for _, from := range []*clientv3.Client{anonymous, c} {
+			senders = append(senders, func(ctx context.Context) error {
+				time.Sleep(time.Millisecond)
+				_, err := from.Get(ctx, "k")
+				return err
+			})
+		}
+		return senders
+	})
+}
+
+// slowMember needs a second for each put of the key "load", and does not store its value.
+type slowMember struct{ *concord.Node }
+
+func (m slowMember) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
+	if len(t.Success) == 1 && string(t.Success[0].Key) == "load" {
+		time.Sleep(time.Second)
+		t.Success[0].Value = nil
+	}
+	return m.Node.Txn(ctx, t)
+}
+
+// MemoryUsage reports a limit of 64 MiB. A real limit would also count the clients of the test.
+func (slowMember) MemoryUsage() kv.MemoryStats { return kv.MemoryStats{Limit: 64 << 20} }
+
+// Other programs of the same user and address exhaust the memory of clients.
+func TestWatchAndMutexSurviveAReconnectionInAnOverload(t *testing.T) {
+	node, cfg := openNode(t), listening(t)
+	runServer(t, slowMember{node}, slowMember{node}, cfg)
+	anonymous := clientOf(t, cfg)
+	value := strings.Repeat("v", 30_000)
+	reconnectDuringLoad(t, node, anonymous, func(*clientv3.Client) (senders []sender) {
+		for range 4 {
+			from, err := clientv3.New(asRoot(anonymous))
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(func() { _ = from.Close() })
+			senders = append(senders, slices.Repeat([]sender{func(ctx context.Context) error {
+				time.Sleep(rand.N(time.Second))
+				_, err := from.Put(ctx, "load", value)
+				return err
+			}}, 200)...)
+		}
+		return senders
+	})
+}
+
+func asRoot(like *clientv3.Client) clientv3.Config {
+	return clientv3.Config{Endpoints: like.Endpoints(), Username: "root", Password: "a password", Logger: zap.NewNop()}
+}
+
+// A sender makes one request of a load.
+type sender func(context.Context) error
+
+// reconnectDuringLoad breaks the connection of a client, so that it must log in and open its streams
+// while the member refuses requests. sendersFor receives this client.
+func reconnectDuringLoad(t *testing.T, node *concord.Node, anonymous *clientv3.Client, sendersFor func(*clientv3.Client) []sender) {
 	const ttl = 8 * time.Second
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
@@ -31,10 +97,6 @@ func TestWatchAndMutexSurviveAReconnectionAboveTheRate(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	node, cfg := openNode(t), listening(t)
-	cfg.Clients = server.ClientLimits{Rate: 20}
-	runServer(t, node, node, cfg)
-	anonymous := clientOf(t, cfg)
 	check(anonymous.UserAdd(ctx, "root", "a password"))
 	check(anonymous.UserGrantRole(ctx, "root", "root"))
 	check(anonymous.AuthEnable(ctx))
@@ -44,10 +106,9 @@ func TestWatchAndMutexSurviveAReconnectionAboveTheRate(t *testing.T) {
 		conn.Store(&c)
 		return c, err
 	}
-	c, err := clientv3.New(clientv3.Config{
-		Endpoints: anonymous.Endpoints(), Username: "root", Password: "a password", Logger: zap.NewNop(),
-		DialOptions: []grpc.DialOption{grpc.WithContextDialer(dial)},
-	})
+	cfg := asRoot(anonymous)
+	cfg.DialOptions = []grpc.DialOption{grpc.WithContextDialer(dial)}
+	c, err := clientv3.New(cfg)
 	check(nil, err)
 	defer c.Close()
 	session, err := concurrency.NewSession(c, concurrency.WithTTL(int(ttl.Seconds())))
@@ -57,14 +118,15 @@ func TestWatchAndMutexSurviveAReconnectionAboveTheRate(t *testing.T) {
 	events := c.Watch(ctx, "k", clientv3.WithCreatedNotify())
 	<-events
 
+	senders := sendersFor(c)
 	loading, endLoad := context.WithTimeout(ctx, ttl+2*time.Second)
 	defer endLoad()
 	var load sync.WaitGroup
 	var refusals atomic.Int64
-	for _, sender := range []*clientv3.Client{anonymous, c} {
+	for _, send := range senders {
 		load.Go(func() {
-			for ; loading.Err() == nil; time.Sleep(time.Millisecond) {
-				if _, err := sender.Get(loading, "k"); errors.Is(err, rpctypes.ErrTooManyRequests) && refusals.Add(1) == 500 {
+			for loading.Err() == nil {
+				if err := send(loading); errors.Is(err, rpctypes.ErrTooManyRequests) && refusals.Add(1) == 500 {
 					_ = (*conn.Load()).Close() // the client reconnects
 				}
 			}
@@ -74,6 +136,7 @@ func TestWatchAndMutexSurviveAReconnectionAboveTheRate(t *testing.T) {
 	if refusals.Load() < 500 {
 		t.Fatalf("only %d requests were refused, so the connection was not broken", refusals.Load())
 	}
+	t.Logf("%d requests were refused", refusals.Load())
 
 	check(kv.Put(ctx, node, "k", "after"))
 	if change := <-events; len(change.Events) != 1 {
