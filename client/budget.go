@@ -34,8 +34,6 @@ type budget struct {
 }
 
 func newBudget(stall time.Duration) *budget {
-	const maxStall = 1000 * time.Hour // so that the durations do not overflow
-	stall = min(stall, maxStall)
 	return &budget{stall: stall, began: time.Now(), redials: newRedials(stall)}
 }
 

@@ -131,6 +131,7 @@ func (c Config) withDefaults() Config {
 	c.handshakeTimeout = cmp.Or(c.DialTimeout, 10*time.Second)
 	set(&c.DialTimeout, 2*time.Second)
 	set(&c.Stall, time.Second)
+	c.Stall = min(c.Stall, 1000*time.Hour) // so that its multiples do not overflow
 	set(&c.Backoff, 20*time.Millisecond)
 	set(&c.MaxBackoff, 500*time.Millisecond)
 	if c.Limits == (kv.Limits{}) {
@@ -243,6 +244,9 @@ func New(cfg Config) (_ *Client, err error) {
 	cfg = cfg.withDefaults()
 	if len(cfg.Endpoints) == 0 {
 		return nil, kv.Errorf(kv.InvalidArgument, "client: no endpoints; set at least one host:port")
+	}
+	if cfg.Stall < 0 {
+		return nil, kv.Errorf(kv.InvalidArgument, "client: Stall is %v; set a positive duration, or 0 for the default", cfg.Stall)
 	}
 	c := &Client{cfg: cfg, budget: newBudget(cfg.Stall)}
 	c.all.Store(new([]*endpoint))

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"net"
 	"slices"
 	"sync/atomic"
@@ -187,6 +188,24 @@ func TestCallFindsMemberThatHasReturned(t *testing.T) {
 		began := time.Now()
 		if err := readOnce(t, c, 0); err != nil || time.Since(began) > time.Second {
 			t.Errorf("the read has taken %v, with the error %v", time.Since(began), err)
+		}
+	})
+}
+
+func TestExtremeValuesOfStall(t *testing.T) {
+	virtual.Run(t, func(t *testing.T) {
+		store := &slowRenewals{Store: kvtest.NewModel(kv.Limits{}), delay: time.Second}
+		addr, _ := serve(t, store, server.Config{})
+		c := open(t, client.Config{Endpoints: []string{addr}, Stall: math.MaxInt64})
+		lease, err := c.Grant(t.Context(), kv.Grant{TTL: time.Hour})
+		if err == nil {
+			_, err = c.KeepAlive(t.Context(), lease.ID)
+		}
+		if n := store.requests.Load(); err != nil || n != 1 {
+			t.Errorf("with the longest Stall, a renewal has needed %d requests, and has the error %v", n, err)
+		}
+		if _, err := client.New(client.Config{Endpoints: []string{addr}, Stall: -1}); kv.CodeOf(err) != kv.InvalidArgument {
+			t.Errorf("got the error %v for a negative Stall", err)
 		}
 	})
 }
