@@ -18,8 +18,9 @@ func TestWaitForTokenIsPunctualWithFewWakeups(t *testing.T) {
 			for ; !b.takeOf(tokens); wakeups++ {
 				time.Sleep(b.pauseFor(tokens))
 			}
-			if late := time.Since(began) - want; late < 0 || late > b.retryPause() || wakeups > int(want.Seconds()) {
-				t.Errorf("one of %d tokens: got it after %v and %d wake-ups, want it after %v", int(tokens), time.Since(began), wakeups, want)
+			waited := time.Since(began)
+			if waited < want || waited > want+b.retryPause() || wakeups > int(want.Seconds()) {
+				t.Errorf("got a token after %v and %d wake-ups, want it after %v", waited, wakeups, want)
 			}
 		})
 	}

@@ -68,9 +68,9 @@ func (c *connection) openSocket(ctx context.Context, e *endpoint, timeout time.D
 	return socket, nil
 }
 
-// isNeeded reports whether an attempt of gRPC may begin, which gRPC has requested when e had the
-// given number of ended calls. After a failure, gRPC dials by itself, and calls fail at once instead
-// of waiting. Only an ended call then shows that the client still wants the connection.
+// isNeeded reports whether an attempt may begin. endedCalls is the count of e at the time when gRPC
+// has requested it. After a failure, gRPC dials by itself, and calls fail at once instead of
+// waiting. Only an ended call then shows that the client still wants the connection.
 func (c *connection) isNeeded(e *endpoint, endedCalls uint64) bool {
 	last := c.attempt.Load()
 	switch {

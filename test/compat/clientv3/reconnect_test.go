@@ -85,8 +85,8 @@ func asRoot(like *clientv3.Client) clientv3.Config {
 // A sender makes one request of a load.
 type sender func(context.Context) error
 
-// reconnectDuringLoad breaks the connection of a client, so that it must log in and open its streams
-// while the member refuses requests. sendersFor receives this client.
+// reconnectDuringLoad breaks the connection of a client, so that it must log in and open its
+// streams while the member refuses requests. sendersFor receives this client.
 func reconnectDuringLoad(t *testing.T, node *concord.Node, anonymous *clientv3.Client, sendersFor func(*clientv3.Client) []sender) {
 	const ttl = 8 * time.Second
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
