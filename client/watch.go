@@ -100,6 +100,7 @@ var errStopped = errors.New("the watch cannot be used any more: the loop over it
 // run runs the watch, and moves it to the next endpoint after each temporary failure. It returns
 // when the caller ends the watch, or after a permanent error.
 func (f *watch) run(ctx context.Context) error {
+	retry.ReportStream(ctx, false)
 	pause := f.client.newBackoff()
 	for {
 		before, began := f.next, time.Now()
@@ -146,6 +147,7 @@ func (f *watch) runAt(ctx context.Context, e *endpoint) error {
 		sentToken := e.session.current()
 		f.accepted = false
 		err := f.runStream(ctx, e)
+		retry.ReportStream(ctx, false)
 		if f.stopped || ctx.Err() != nil {
 			return nil
 		}
@@ -235,6 +237,7 @@ func (f *watch) runStream(ctx context.Context, e *endpoint) error {
 			if err := f.checkCluster(ctx, r.Header); err != nil {
 				return err
 			}
+			retry.ReportStream(ctx, true)
 		}
 		if err := f.receive(r); err != nil {
 			return err

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/concordtest"
 	"github.com/concord-kv/concord/config"
@@ -65,8 +66,13 @@ func (c meteredConn) Write(b []byte) (int, error) {
 // serveMetered serves a new member until the test ends.
 func serveMetered(t *testing.T) (kv.Store, *meter) {
 	node := concordtest.Start(t, 1).Node(0)
+	return node, serveStore(t, node, node)
+}
+
+// serveStore serves a store in place of the keys of a member, until the test ends.
+func serveStore(t *testing.T, store kv.Store, node *concord.Node) *meter {
 	m := &meter{Listener: virtual.Listen(t)}
-	s, err := server.New(node, node, server.Config{Listeners: []net.Listener{m}})
+	s, err := server.New(store, node, server.Config{Listeners: []net.Listener{m}})
 	must(t, err)
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
@@ -75,7 +81,7 @@ func serveMetered(t *testing.T) (kv.Store, *meter) {
 		cancel()
 		running.Wait()
 	})
-	return node, m
+	return m
 }
 
 func connect(t *testing.T, cfg client.Config) *client.Client {

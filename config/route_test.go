@@ -4,13 +4,18 @@ import (
 	"bytes"
 	"context"
 	"io"
+	"iter"
 	"net"
+	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/concordtest"
 	"github.com/concord-kv/concord/config"
+	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/virtual"
 )
 
@@ -99,4 +104,72 @@ func TestA9ReportsHideALostWatch(t *testing.T) {
 			t.Errorf("got the reports %v, %v; want one, because HTTP still works", readers, err)
 		}
 	})
+}
+
+// refusedWatches refuses new watches with the stored error, and serves everything else.
+type refusedWatches struct {
+	kv.Store
+	refusal atomic.Pointer[kv.Error]
+}
+
+func (s *refusedWatches) Watch(ctx context.Context, w kv.WatchRequest) iter.Seq2[kv.WatchBatch, error] {
+	if refusal := s.refusal.Load(); refusal != nil {
+		return func(yield func(kv.WatchBatch, error) bool) { yield(kv.WatchBatch{}, refusal) }
+	}
+	return s.Store.Watch(ctx, w)
+}
+
+// A watch can wait for its turn or for a rate limit, while reads on the same connection succeed.
+func TestReadsDoNotHideAWatchThatWaits(t *testing.T) {
+	for name, refusal := range map[string]*kv.Error{"unavailable": kv.ErrUnavailable, "rate limit": kv.ErrRateLimited} {
+		virtual.Subtest(t, name, func(t *testing.T) {
+			node := concordtest.Start(t, 1).Node(0)
+			store := &refusedWatches{Store: node}
+			member := serveStore(t, store, node)
+			putValue(t, node, "app/v", "1")
+			c := connect(t, client.Config{Endpoints: []string{member.Addr().String()}})
+			plain, err := config.Bind(t.Context(), c, "app/", field[int]{})
+			must(t, err)
+			defer plain.Close()
+			cached, err := config.BindCached(t.Context(), c, "app/", field[int]{}, config.Cache{File: filepath.Join(t.TempDir(), "cache")})
+			must(t, err)
+			defer cached.Close()
+			expect := func(when string, value int, isOutdated bool) {
+				t.Helper()
+				for _, b := range []*config.Binding[field[int]]{plain, cached} {
+					if b.Get().V != value || (b.Err() != nil) != isOutdated {
+						t.Fatalf("%s: got %v, %v; want %d, and an error: %t", when, b.Get(), b.Err(), value, isOutdated)
+					}
+				}
+			}
+			interrupt := func() {
+				time.Sleep(time.Minute)
+				store.refusal.Store(refusal)
+				member.cut()
+			}
+
+			interrupt()
+			time.Sleep(2 * time.Second)
+			store.refusal.Store(nil)
+			for range 15 {
+				time.Sleep(time.Second)
+				expect("after a short interruption", 1, false)
+			}
+
+			interrupt()
+			time.Sleep(12 * time.Second)
+			expect("without a watch", 1, true)
+			store.refusal.Store(nil)
+			time.Sleep(12 * time.Second)
+			expect("after the return of a quiet watch", 1, false)
+
+			interrupt()
+			putValue(t, node, "app/v", "2")
+			time.Sleep(12 * time.Second)
+			expect("after a missed change", 1, true)
+			store.refusal.Store(nil)
+			time.Sleep(12 * time.Second)
+			expect("after the return of the watch", 2, false)
+		})
+	}
 }

@@ -66,10 +66,12 @@ func sameKeys(a, b *View) bool {
 // each test read.
 const probeInterval = 5 * time.Second
 
-// watchStore detects outages of the store with periodic reads, and records them in b.outage. A
-// watch cannot detect them: a network client silently waits for another member instead of returning
-// an error. A successful report cannot replace a read, because it uses another connection than
-// the watch.
+var errNoWatch = &kv.Error{Code: kv.Unavailable, Message: "config: the value can be outdated: its watch is interrupted"}
+
+// watchStore detects outages, and records them in b.outage. The store must answer a periodic read,
+// and the watch must have a stream. Neither proves the other: a stream can be silent, and a watch
+// can wait for its turn while reads succeed. A report proves nothing, because it uses another
+// connection.
 func (b *Binding[T]) watchStore(ctx context.Context) {
 	outages := retry.FailureLog{
 		Failing: "the store is unavailable, so the settings can be outdated", Recovered: "the store is available again",
@@ -82,9 +84,11 @@ func (b *Binding[T]) watchStore(ctx context.Context) {
 		limited, cancel := context.WithTimeout(ctx, probeInterval)
 		latest, err := b.source.probe(limited)
 		switch {
-		case errors.Is(err, kv.ErrRateLimited): // no outage, because the watch continues
-		case err != nil:
+		case err != nil && !errors.Is(err, kv.ErrRateLimited):
 			outage = fmt.Errorf("config: the value can be outdated: %w", err)
+		case b.progress.Interruption() >= probeInterval:
+			outage = errNoWatch
+		case err != nil: // no outage, because the watch continues
 		case outage != nil && b.isCurrent(limited, seen, latest):
 			// A successful read would not be enough: the watch that updates the copy of the keys
 			// may still be disconnected.

@@ -223,7 +223,8 @@ func (f *follower) watch(ctx context.Context) error {
 	w.Start, w.NoPut, w.NoDelete = f.revision+1, false, false
 	first := true
 	// With the origin, a client ends a watch that starts in another cluster than the listing.
-	for b, err := range f.source.Watch(retry.OnResume(f.origin.Bind(ctx), f.checkHistory), w) {
+	watching := retry.OnResume(f.origin.Bind(ctx), f.checkHistory)
+	for b, err := range f.source.Watch(retry.OnStream(watching, f.Progress.observeStream), w) {
 		if err == nil && first && b.Revision < f.revision {
 			err = CheckRevision(ctx, f.source, w.Key, f.revision)
 		}

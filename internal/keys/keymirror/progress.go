@@ -2,6 +2,7 @@ package keymirror
 
 import (
 	"context"
+	"sync/atomic"
 	"time"
 
 	"github.com/concord-kv/concord/kv"
@@ -12,6 +13,8 @@ import (
 type Progress struct {
 	requests chan struct{}
 	reached  chan kv.Revision // contains only the newest revision
+	// interrupted is the time since which the watch has had no stream, or nil.
+	interrupted atomic.Pointer[time.Time]
 }
 
 // NewProgress returns a Progress for one follower; see [Request.Progress].
@@ -46,6 +49,25 @@ func (p *Progress) Await(ctx context.Context, rev kv.Revision) bool {
 	}
 }
 
+// Interruption returns how long the copy has received no changes because its watch has no stream.
+func (p *Progress) Interruption() time.Duration {
+	if since := p.interrupted.Load(); since != nil {
+		return time.Since(*since)
+	}
+	return 0
+}
+
+// observeStream is the function for [retry.OnStream]. p can be nil.
+func (p *Progress) observeStream(hasStream bool) {
+	switch {
+	case p == nil:
+	case hasStream:
+		p.interrupted.Store(nil)
+	default:
+		p.interrupted.CompareAndSwap(nil, new(time.Now()))
+	}
+}
+
 func (p *Progress) request() {
 	select {
 	case p.requests <- struct{}{}:
@@ -63,6 +85,7 @@ func (p *Progress) forget() {
 // report records the revision of the copy. Only the follower calls it. p can be nil.
 func (p *Progress) report(rev kv.Revision) {
 	if p != nil {
+		p.interrupted.Store(nil) // repeated listings can replace a watch
 		p.forget()
 		p.reached <- rev
 	}

@@ -45,3 +45,18 @@ func Resumed(ctx context.Context, digests digest.Source) error {
 	}
 	return nil
 }
+
+type streamKey struct{}
+
+// OnStream returns a context whose watches tell observe whether they have a stream that a member
+// has accepted. Watches without a network never call it.
+func OnStream(ctx context.Context, observe func(hasStream bool)) context.Context {
+	return context.WithValue(ctx, streamKey{}, observe)
+}
+
+// ReportStream calls the function that [OnStream] has stored in ctx, if any.
+func ReportStream(ctx context.Context, hasStream bool) {
+	if observe, ok := ctx.Value(streamKey{}).(func(bool)); ok {
+		observe(hasStream)
+	}
+}
