@@ -140,6 +140,24 @@ func TestSlowHandshakeMayFinish(t *testing.T) {
 	}
 }
 
+func TestHandshakeMayOutlastTheLimitForSilence(t *testing.T) {
+	virtual.Run(t, func(t *testing.T) {
+		const handshake = 4800 * time.Millisecond // a member waits for 5 s
+		members, _, _ := connectToBusyMembers(t, 3)
+		var endpoints []string
+		for _, m := range members {
+			m.slowDown(handshake)
+			time.AfterFunc(handshake-time.Millisecond, func() { m.slowDown(0) })
+			endpoints = append(endpoints, m.address())
+		}
+		dials := delayDials(members, func(int64) time.Duration { return 0 })
+		err := readOnce(t, open(t, client.Config{Endpoints: endpoints}), 0)
+		if err != nil || dials.Load() > 3 {
+			t.Errorf("got the error %v after %d connections, want at most one per member", err, dials.Load())
+		}
+	})
+}
+
 // slowWatches is a store that needs time to create a watch, and records its concurrent work.
 type slowWatches struct {
 	kv.Store

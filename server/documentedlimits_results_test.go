@@ -31,7 +31,7 @@ func TestNumbersOfFilters(t *testing.T) {
 		for _, c := range []struct{ where, within, beyond string }{
 			{`a != ""`, `{"a":"` + letters(1<<20-8) + `"}`, `{"a":"` + letters(1<<20-7) + `"}`},
 			{`lower(raw) != ""`, letters(2 << 20), letters(2<<20 + 1)},
-			{`any(value, 1 in value)`, list(12), list(20_000)}, // milliseconds, and seconds
+			{`any(value, 1 in value)`, list(12), list(3000)}, // milliseconds, and about two seconds
 		} {
 			m.fill("k", 1, 1, c.within)
 			m.fill("k", 2, 2, c.beyond)

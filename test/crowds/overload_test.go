@@ -14,6 +14,8 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/test/harness/cluster"
@@ -35,9 +37,9 @@ const (
 	maxCallers = 24_000
 )
 
-// TestOverload offers a member three times the calls that it can serve. The clients share the
-// machine with it, so the cheaper a call is, the more CPU time goes into refusals. The test needs a
-// quiet machine, so its build tag keeps it out of the long tests.
+// TestOverload offers a member three times the calls that it can serve, up to maxCallers.
+// The clients share the machine with it, so the cheaper a call is, the more CPU time goes into
+// refusals. The test needs a quiet machine, so its build tag keeps it out of the long tests.
 func TestOverload(t *testing.T) {
 	all := products(t)
 	defer debug.SetGCPercent(debug.SetGCPercent(400)) // each collection scans the stacks of all callers
@@ -65,6 +67,33 @@ func TestOverload(t *testing.T) {
 	}
 }
 
+// TestBurstThatDoesNotFit checks that a member refuses puts, and closes no connection. It needs a
+// quiet machine too: a member that cannot send its refusals in time must close connections.
+func TestBurstThatDoesNotFit(t *testing.T) {
+	const conns, callersPerConn, rounds = 20, 20, 10
+	concord := products(t)[0]
+	concord.memory = 128 << 20
+	s := concord.start(t, 1, 0)
+	put := puts(200_000)[0]
+	var running sync.WaitGroup
+	var failed failures
+	for range conns {
+		c := s.newClient(nil)
+		for range callersPerConn {
+			running.Go(func() {
+				for range rounds {
+					// Old values can also fill the member, which has the same code.
+					if err := put.send(t.Context(), c); status.Code(err) != codes.ResourceExhausted {
+						failed.add(put.name, err)
+					}
+				}
+			})
+		}
+	}
+	running.Wait()
+	failed.report(s)
+}
+
 // transactions returns a call that writes n small keys.
 func transactions(n int) call {
 	txn := new(pb.TxnRequest)
@@ -80,9 +109,9 @@ func named(name string, c call) call {
 }
 
 func (s *server) status() *pb.StatusResponse {
-	status, err := pb.NewMaintenanceClient(s.admin.grpc()).Status(s.t.Context(), new(pb.StatusRequest))
+	response, err := pb.NewMaintenanceClient(s.admin.grpc()).Status(s.t.Context(), new(pb.StatusRequest))
 	s.must(err)
-	return status
+	return response
 }
 
 // leadFirst makes the member that the clients use the leader.
@@ -128,6 +157,9 @@ func (s *server) overload(c call, collapse float64, concord string) {
 		s.fault("the term has changed from %d to %d", term, now)
 	}
 	s.checkConnections(clients)
+	if during.failed == 0 {
+		s.fault("all calls have succeeded, so %d callers are no overload", callers)
+	}
 	// The throughput depends on the other load of the machine, so only a collapse fails the test.
 	if during.rate <= best*collapse {
 		s.fault("the throughput has collapsed")
@@ -140,6 +172,7 @@ func (s *server) overload(c call, collapse float64, concord string) {
 type throughput struct {
 	rate   float64 // successful calls per second
 	median time.Duration
+	failed int64 // calls that were refused or too slow
 }
 
 // offer lets callers repeat a call without a pause, on the connections of the clients. The callers
@@ -151,6 +184,7 @@ func offer(ctx context.Context, clients []*client, c call, callers int, warmUp, 
 	var running sync.WaitGroup
 	var mu sync.Mutex
 	var latencies []time.Duration
+	var failed atomic.Int64
 	for i := range callers {
 		running.Go(func() {
 			time.Sleep(warmUp * time.Duration(i) / time.Duration(callers)) // or all would give up together
@@ -159,6 +193,9 @@ func offer(ctx context.Context, clients []*client, c call, callers int, warmUp, 
 				attempt, cancel := context.WithTimeout(ctx, callTimeout)
 				err := c.send(attempt, clients[i%len(clients)])
 				cancel()
+				if err != nil && ctx.Err() == nil {
+					failed.Add(1)
+				}
 				if err == nil && time.Now().After(from) {
 					mu.Lock()
 					latencies = append(latencies, time.Since(began))
@@ -169,10 +206,11 @@ func offer(ctx context.Context, clients []*client, c call, callers int, warmUp, 
 	}
 	running.Wait()
 	if len(latencies) == 0 {
-		return throughput{}
+		return throughput{failed: failed.Load()}
 	}
 	slices.Sort(latencies)
-	return throughput{rate: float64(len(latencies)) / d.Seconds(), median: latencies[len(latencies)/2].Round(100 * time.Microsecond)}
+	median := latencies[len(latencies)/2].Round(100 * time.Microsecond)
+	return throughput{rate: float64(len(latencies)) / d.Seconds(), median: median, failed: failed.Load()}
 }
 
 // startRenewers starts programs that each renew a lease. Unlike goroutines of the test, they do
