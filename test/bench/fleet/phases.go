@@ -30,6 +30,7 @@ type benchmark struct {
 
 	members *members
 	meter   *meter
+	timers  timerDelay
 	version int // of the configuration
 
 	empty    map[*cluster.Member]memory // before the first machine
@@ -54,6 +55,7 @@ func (b *benchmark) run(ctx context.Context) (err error) {
 	defer b.store.close()
 	defer b.fleet.close()
 	defer cancel()
+	go b.timers.run(ctx)
 	if err := b.form(ctx); err != nil {
 		return fmt.Errorf("form the cluster: %w", err)
 	}
@@ -124,7 +126,7 @@ func (b *benchmark) measure(ctx context.Context, p phase) error {
 }
 
 func (b *benchmark) record(ctx context.Context, phase string, duration time.Duration) (err error) {
-	r := result{phase: phase, duration: duration}
+	r := result{phase: phase, duration: duration, timerDelay: b.timers.takeLongest()}
 	if r.usage, err = b.meter.end(ctx); err != nil {
 		return err
 	}

@@ -16,6 +16,8 @@ const idlePhase = "idle"
 const legend = `A cell with three values has those of n1, n2 and n3. A KB has 1,000 bytes, and an MB 1,000 KB.
 
 - Requests are gRPC calls, messages from clients on gRPC streams, and calls of the HTTP API, as the members count them.
+- The timer delay is the longest one since the previous row, in the process of the clients (without -workers). Above 1 s, the
+  clients lack CPU time, and their timeouts no longer show the state of the members.
 - Traffic from and to the clients includes TLS. Traffic between members counts only their messages. Loopback is all traffic
   of this computer, with the headers of TCP and IP.
 - Disk counts the pages that a member changes. With large folios, Linux counts many times what it writes.
@@ -29,6 +31,7 @@ const legend = `A cell with three values has those of n1, n2 and n3. A KB has 1,
 type result struct {
 	phase       string
 	duration    time.Duration
+	timerDelay  time.Duration
 	usage       usage
 	connections map[*cluster.Member]int
 	memory      map[*cluster.Member]memory // of the running members
@@ -69,7 +72,7 @@ func (b *benchmark) perMember(format string, value func(*cluster.Member) float64
 }
 
 func (b *benchmark) printWork() {
-	printHeader("phase", "duration in s", "requests per s and machine", "cores of the members", "cores of the clients",
+	printHeader("phase", "duration in s", "requests per s and machine", "cores of the members", "cores of the clients", "timer delay in s",
 		"from clients in KB/s", "to clients in KB/s", "between members in KB/s", "loopback in KB/s", "disk in KB/s")
 	for _, r := range b.results {
 		u := r.usage
@@ -80,6 +83,7 @@ func (b *benchmark) printWork() {
 			fmt.Sprintf("%.2f", requests/u.seconds/float64(b.fleet.plan.machines)),
 			b.perMember("%.3f", func(m *cluster.Member) float64 { return u.members[m][cpuSeconds] / u.seconds }),
 			fmt.Sprintf("%.3f", u.clients[cpuSeconds]/u.seconds),
+			fmt.Sprintf("%.1f", r.timerDelay.Seconds()),
 			kilobytesPerSecond(u.clients[sentBytes]),
 			kilobytesPerSecond(u.clients[receivedBytes]),
 			kilobytesPerSecond(u.ofMembers(peerBytes)),
