@@ -106,10 +106,18 @@ func TestA9ReportsHideALostWatch(t *testing.T) {
 	})
 }
 
-// refusedWatches refuses new watches with the stored error, and serves everything else.
+// refusedWatches refuses new watches with the stored error. It can also refuse test reads.
 type refusedWatches struct {
 	kv.Store
-	refusal atomic.Pointer[kv.Error]
+	refusal     atomic.Pointer[kv.Error]
+	limitsReads atomic.Bool
+}
+
+func (s *refusedWatches) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
+	if s.limitsReads.Load() && r.CountOnly {
+		return kv.RangeResult{}, kv.ErrRateLimited
+	}
+	return s.Store.Range(ctx, r)
 }
 
 func (s *refusedWatches) Watch(ctx context.Context, w kv.WatchRequest) iter.Seq2[kv.WatchBatch, error] {
@@ -170,6 +178,14 @@ func TestReadsDoNotHideAWatchThatWaits(t *testing.T) {
 			store.refusal.Store(nil)
 			time.Sleep(12 * time.Second)
 			expect("after the return of the watch", 2, false)
+
+			interrupt()
+			store.limitsReads.Store(true)
+			time.Sleep(12 * time.Second)
+			expect("without a watch and reads", 2, true)
+			store.refusal.Store(nil)
+			time.Sleep(12 * time.Second)
+			expect("with a watch, but without reads", 2, false)
 		})
 	}
 }

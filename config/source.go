@@ -88,6 +88,8 @@ func (b *Binding[T]) watchStore(ctx context.Context) {
 			outage = fmt.Errorf("config: the value can be outdated: %w", err)
 		case b.progress.Interruption() >= probeInterval:
 			outage = errNoWatch
+		case outage == errNoWatch && b.progress.Interruption() == 0:
+			outage = nil
 		case err != nil: // no outage, because the watch continues
 		case outage != nil && b.isCurrent(limited, seen, latest):
 			// A successful read would not be enough: the watch that updates the copy of the keys
