@@ -49,3 +49,17 @@ func TestModuleRequiresNoPatchRelease(t *testing.T) {
 		t.Error("go.mod requires a patch release of Go; name it in the line toolchain")
 	}
 }
+
+// The libraries of Kubernetes compile only with others of the same release. The type check of
+// .ci/run does not show a mismatch, because it skips the function bodies of dependencies.
+func TestModulesUseOneReleaseOfKubernetes(t *testing.T) {
+	for _, dir := range []string{"test/kubernetes", "test/compat/collector", "test/compat/kubeapi", "test/compat/kubestorage"} {
+		versions := versionsIn(t, dir+"/go.mod")
+		want := versions["k8s.io/apimachinery"]
+		for _, name := range []string{"k8s.io/api", "k8s.io/apiextensions-apiserver", "k8s.io/apiserver", "k8s.io/client-go"} {
+			if got, ok := versions[name]; ok && got != want {
+				t.Errorf("%s/go.mod has %s %s, but k8s.io/apimachinery %s", dir, name, got, want)
+			}
+		}
+	}
+}
