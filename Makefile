@@ -59,7 +59,7 @@ search: ## run whole members under random faults: SEEDS (1000) scenarios or TIME
 ROBUSTNESS = $(CURDIR)/bin/robustness
 robustness: ## run the traffic, the faults and the validator of etcd's robustness tests on concord etcd, or only the tests RUN (needs unshare and iproute2)
 	go build -o "$(ROBUSTNESS)/concord/etcd" ./cmd/concord
-	go -C test/compat build -o "$(ROBUSTNESS)/etcd" go.etcd.io/etcd/server/v3
+	go -C test/compat/etcd build -o "$(ROBUSTNESS)/etcd" go.etcd.io/etcd/server/v3
 	go -C test/compat mod download go.etcd.io/etcd/tests/v3
 	go -C test/compat test ./robustness -exec ./isolate -run '$(RUN)' -count=1 -timeout 60m -args \
 		-bin-dir "$(ROBUSTNESS)/concord" -etcd "$(ROBUSTNESS)/etcd" \

@@ -43,6 +43,15 @@ func TestModulesUseTheLibrariesOfTheProgram(t *testing.T) {
 	}
 }
 
+// The tests run etcd both as a process and inside the test binary.
+func TestModulesUseOneReleaseOfEtcd(t *testing.T) {
+	const server = "go.etcd.io/etcd/server/v3"
+	want := versionsIn(t, "test/compat/go.mod")[server]
+	if got := versionsIn(t, "test/compat/etcd/go.mod")[server]; got != want {
+		t.Errorf("test/compat/etcd/go.mod has %s %s, want %s", server, got, want)
+	}
+}
+
 // The line "go" applies to each program that imports Concord, and the line "toolchain" does not.
 func TestModuleRequiresNoPatchRelease(t *testing.T) {
 	if !regexp.MustCompile(`(?m)^go 1\.\d+\.0$`).MatchString(readFiles(t, "go.mod")) {

@@ -132,7 +132,7 @@ limits: ## test a member with clients that use many connections, watches, large 
 
 ETCD ?= $(CURDIR)/bin/etcd
 crowds: ## serve crowds of correct clients over each protocol, overload a member, and print the same figures for etcd; RUN selects tests, and FULL=false the short form
-	test -x $(ETCD) || go -C test/compat build -o $(ETCD) go.etcd.io/etcd/server/v3
+	test -x $(ETCD) || go -C test/compat/etcd build -o $(ETCD) go.etcd.io/etcd/server/v3
 	go test -tags long,netns ./test/crowds -run '$(RUN)' -count=1 -v -timeout 2h -full=$(or $(FULL),true) -etcd $(ETCD)
 
 disks: ## fill the disk of a member, restart it and free space, on ext3, ext4, xfs, btrfs and tmpfs (needs root; skips what this machine lacks)

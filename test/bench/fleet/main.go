@@ -173,7 +173,7 @@ func (s *settings) prepare(ctx context.Context) error {
 	}
 	if s.etcd == "build" {
 		s.etcd = filepath.Join(s.Dir, "etcd")
-		if err := cluster.Build(ctx, "test/bench", cluster.EtcdPackage, s.etcd, "-ldflags=-s -w"); err != nil {
+		if err := cluster.BuildEtcd(ctx, s.etcd, "-ldflags=-s -w"); err != nil {
 			return err
 		}
 	}

@@ -92,6 +92,11 @@ func (s *settings) build(ctx context.Context, name, pkg string) (string, error) 
 	return program, cluster.Build(ctx, ".", pkg, program, "-ldflags=-s -w")
 }
 
+func (s *settings) buildEtcd(ctx context.Context) error {
+	s.programs["etcd"] = filepath.Join(s.dir, "etcd")
+	return cluster.BuildEtcd(ctx, s.programs["etcd"], "-ldflags=-s -w")
+}
+
 func median[R any](all []R, of func(R) float64) float64 {
 	var v []float64
 	for _, r := range all {

@@ -49,7 +49,7 @@ func (s *settings) releaseRows() []releaseRow {
 
 // measureReleases compares Concord with earlier commits and with etcd.
 func (s *settings) measureReleases(ctx context.Context) (err error) {
-	if s.programs["etcd"], err = s.build(ctx, "etcd", cluster.EtcdPackage); err != nil {
+	if err := s.buildEtcd(ctx); err != nil {
 		return err
 	}
 	if s.programs["benchmark"], err = s.build(ctx, "benchmark", "go.etcd.io/etcd/v3/tools/benchmark"); err != nil {

@@ -35,7 +35,7 @@ type figure struct {
 
 // measureSustained runs steady writes against Concord, and then against etcd.
 func (s *settings) measureSustained(ctx context.Context) (err error) {
-	if s.programs["etcd"], err = s.build(ctx, "etcd", cluster.EtcdPackage); err != nil {
+	if err := s.buildEtcd(ctx); err != nil {
 		return err
 	}
 	// etcd holds up to twice the retention, so both stores reach their full size in the first half.

@@ -46,7 +46,7 @@ type programs struct{ etcd, concord string }
 func buildPrograms(t *testing.T) programs {
 	p := programs{etcd: *etcdProgram, concord: *concordProgram}
 	if p.etcd == "" {
-		p.etcd = cluster.BuildFor(t, "etcd", ".", cluster.EtcdPackage)
+		p.etcd = cluster.EtcdFor(t)
 	}
 	if p.concord == "" {
 		p.concord = cluster.ConcordFor(t)

@@ -44,7 +44,7 @@ func Build(dir string) (Programs, error) {
 		return nil, err
 	}
 	ctx := context.Background()
-	return p, errors.Join(cluster.Build(ctx, ".", cluster.EtcdPackage, p[Etcd]), cluster.Build(ctx, root, "./cmd/concord", p[Concord]))
+	return p, errors.Join(cluster.BuildEtcd(ctx, p[Etcd]), cluster.Build(ctx, root, "./cmd/concord", p[Concord]))
 }
 
 // Security is the kind of TLS configuration for clients and members.

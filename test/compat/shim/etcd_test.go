@@ -32,7 +32,7 @@ func build(t *testing.T) programs {
 	}
 	return programs{
 		etcd: etcd, etcdctl: cluster.BuildFor(t, "etcdctl", ".", cluster.EtcdctlPackage),
-		real: cluster.BuildFor(t, "etcd-itself", ".", cluster.EtcdPackage),
+		real: cluster.EtcdFor(t),
 	}
 }
 

@@ -26,6 +26,15 @@ func Build(ctx context.Context, module, pkg, file string, flags ...string) error
 	return copyProgram(file, cached)
 }
 
+// BuildEtcd builds etcd with the library versions of its release, and writes the program to file.
+func BuildEtcd(ctx context.Context, file string, flags ...string) error {
+	root, err := Root()
+	if err != nil {
+		return err
+	}
+	return Build(ctx, filepath.Join(root, "test/compat/etcd"), "go.etcd.io/etcd/server/v3", file, flags...)
+}
+
 // BuildCommit builds the concord executable from a git commit. The last two arguments are a new
 // directory for the source code, and the path for the executable. Each commit is compiled only once
 // per machine.

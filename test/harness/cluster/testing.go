@@ -8,11 +8,8 @@ import (
 	"testing"
 )
 
-// Packages of the programs that Concord is compared with. The module of the test must require them.
-const (
-	EtcdPackage    = "go.etcd.io/etcd/server/v3"
-	EtcdctlPackage = "go.etcd.io/etcd/etcdctl/v3"
-)
+// EtcdctlPackage is the main package of etcdctl. The module of the test must require it.
+const EtcdctlPackage = "go.etcd.io/etcd/etcdctl/v3"
 
 // ConcordFor builds Concord in a directory of the test, and returns the path of the program.
 func ConcordFor(tb testing.TB) string {
@@ -22,6 +19,16 @@ func ConcordFor(tb testing.TB) string {
 		tb.Fatal(err)
 	}
 	return BuildFor(tb, "concord", root, "./cmd/concord")
+}
+
+// EtcdFor builds etcd in a directory of the test, and returns the path of the program.
+func EtcdFor(tb testing.TB) string {
+	tb.Helper()
+	program := filepath.Join(tb.TempDir(), "etcd")
+	if err := BuildEtcd(tb.Context(), program); err != nil {
+		tb.Fatal(err)
+	}
+	return program
 }
 
 // BuildFor is like [Build], but writes the program to a directory of the test and returns its path.

@@ -17,7 +17,7 @@ import (
 // goPrograms maps each program that is built from source to its module directory and main package.
 var goPrograms = map[string][2]string{
 	"coredns": {"test/programs/services/coredns", "."},
-	"etcd":    {"test/compat", "go.etcd.io/etcd/server/v3"},
+	"etcd":    {"test/compat/etcd", "go.etcd.io/etcd/server/v3"},
 }
 
 // install builds or downloads the programs that the selected tests need. It returns the environment
