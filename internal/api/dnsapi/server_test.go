@@ -5,8 +5,10 @@ import (
 	"errors"
 	"io"
 	"log/slog"
+	"maps"
 	"net"
 	"net/netip"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -212,6 +214,20 @@ func TestClientNetworksHaveSeparateLimits(t *testing.T) {
 	}
 }
 
+// awaitResponsesRecorded waits until no connection counts as busy with a query. A client can read
+// its response before the server records that.
+func awaitResponsesRecorded(s *Server) {
+	for {
+		s.conns.mu.Lock()
+		latest := slices.MaxFunc(slices.Collect(maps.Values(s.conns.idleFrom)), time.Time.Compare)
+		s.conns.mu.Unlock()
+		if time.Until(latest) <= nextQueryGrace {
+			return
+		}
+		time.Sleep(100 * time.Microsecond)
+	}
+}
+
 func TestNewConnectionReplacesTheLongestIdleConnection(t *testing.T) {
 	s := start(t, Config{Addr: "127.0.0.1:0"}, newTestSource())
 	var conns []*dns.Conn
@@ -219,6 +235,7 @@ func TestNewConnectionReplacesTheLongestIdleConnection(t *testing.T) {
 		conns = append(conns, dial(t, "tcp", s.Addr()))
 		wantAnswer(t, conns[i])
 		wantAnswer(t, conns[0])
+		awaitResponsesRecorded(s)
 	}
 	if _, err := exchange(conns[1]); err == nil {
 		t.Error("the connection that was idle for the longest time is still open")
