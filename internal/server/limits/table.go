@@ -140,8 +140,8 @@ func (t *connTable) freeDescriptors() (closed int) {
 }
 
 // listIdle returns the connections that have had no call for the time idleFor, in the order in
-// which to close them. It begins with the client address that has the most idle connections, and
-// among those of one address with the one that has been idle for the longest time.
+// which to close them. The next one always belongs to a client address with the most remaining idle
+// connections, and among those has been idle for the longest time.
 //
 // A newly opened connection also counts as idle until its first call arrives. listIdle omits these
 // new connections if they are fewer than the busy connections of the busiest caller; see
@@ -150,23 +150,26 @@ func (t *connTable) listIdle(shares callerShares, idleFor time.Duration) []*Acco
 	busy := len(shares.busiest().conns)
 	t.mu.Lock()
 	var idle []*Account
-	perAddress := map[uint64]int{}
 	since := map[*Account]int64{} // the order must not change during the sort
 	for _, c := range t.open {
 		if c.usage.isIdleFor(idleFor) && !c.aborted.Load() {
 			since[c] = c.usage.idleSince.Load()
 			idle = append(idle, c)
-			perAddress[c.address]++
 		}
 	}
 	t.mu.Unlock()
 	if old := slices.DeleteFunc(slices.Clone(idle), (*Account).isNew); len(idle)-len(old) < busy {
 		idle = old
 	}
-	slices.SortFunc(idle, func(a, b *Account) int {
-		return cmp.Or(cmp.Compare(perAddress[b.address], perAddress[a.address]),
-			cmp.Compare(since[a], since[b]), cmp.Compare(a.id, b.id))
-	})
+	byAge := func(a, b *Account) int { return cmp.Or(cmp.Compare(since[a], since[b]), cmp.Compare(a.id, b.id)) }
+	slices.SortFunc(idle, byAge)
+	perAddress := map[uint64]int{}
+	remaining := map[*Account]int{} // what the address still has when it is the connection's turn
+	for _, c := range slices.Backward(idle) {
+		perAddress[c.address]++
+		remaining[c] = perAddress[c.address]
+	}
+	slices.SortFunc(idle, func(a, b *Account) int { return cmp.Or(cmp.Compare(remaining[b], remaining[a]), byAge(a, b)) })
 	return idle
 }
 

@@ -64,6 +64,17 @@ func TestCloseIdle(t *testing.T) {
 
 // TestClientMemory checks that a client with many watches cannot open more when memory is scarce,
 // and that its connection is closed when clients use more memory than they may.
+// A new connection makes its address the one with the most. It must not go before the older
+// connections of other addresses, because its first call is on its way.
+func TestNewestConnectionOfAnAddressIsClosedLast(t *testing.T) {
+	table := newConnTable()
+	conns := newTestConns(t, table, 1, 2, 3, 1, 2, 3, 1)
+	table.closeIdle(3*connMemory, 0)
+	if got, want := abortedConns(conns), []int{0, 1, 2}; !slices.Equal(got, want) {
+		t.Errorf("closed the connections %v, want %v", got, want)
+	}
+}
+
 func TestClientMemory(t *testing.T) {
 	table := newConnTable()
 	conns := newTestConns(t, table, 1, 2, 3)
