@@ -26,6 +26,7 @@ const diskMs = 5000;
 const passwordRounds = 100_000;
 
 type Changes = Schemas['Changes'];
+type Accepted = Pick<Saved, 'prefix' | 'cluster' | 'revision' | 'time_ms' | 'settings'>;
 
 export class Cache<T> implements Fallback<T> {
   inUse = false;
@@ -38,7 +39,7 @@ export class Cache<T> implements Fallback<T> {
   readonly #failures: Failures;
   /** The hashes of all credentials that this configuration has used, by their secrets. */
   readonly #credentials = new Map<string, string>();
-  #accepted: Pick<Saved, 'prefix' | 'cluster' | 'revision' | 'time_ms' | 'settings'> | undefined;
+  #accepted: Accepted | undefined;
   #written: Saved | undefined;
   #checkedAt = -Infinity;
   #isDiskBusy = false;
@@ -149,11 +150,21 @@ export class Cache<T> implements Fallback<T> {
   }
 
   async save(): Promise<void> {
-    if (!this.#accepted || performance.now() - this.#checkedAt < checkMs) return;
+    const { closing, resources } = this.#transport;
+    if (!this.#accepted || closing.signal.aborted || performance.now() - this.#checkedAt < checkMs) return;
+    // The client's `close` waits for the write, so that an exit leaves no temporary file.
+    const saving = this.#save(this.#accepted);
+    const resource = { close: () => saving };
+    resources.add(resource);
+    await saving;
+    resources.delete(resource);
+  }
+
+  async #save(accepted: Accepted): Promise<void> {
     try {
       const { settings } = this.#transport;
       const source = { profile_cluster: expectedCluster(settings), endpoints: endpointsOf(settings), credential: await this.#credential() };
-      const saved = { ...this.#accepted, ...source };
+      const saved = { ...accepted, ...source };
       await this.#onDisk(() => this.#write(saved));
       this.#failures.end();
     } catch (error) {

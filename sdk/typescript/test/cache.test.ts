@@ -9,7 +9,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test, type TestContext } from 'node:test';
 import { CacheFile, decode, encode } from '../src/cachefile.js';
-import { AccessError, UnavailableError, type ClientOptions } from '../src/index.js';
+import { AccessError, UnavailableError, type Client, type ClientOptions } from '../src/index.js';
 import { command, open, relayed, until } from './support.js';
 
 const sample = readFileSync(new URL('../../../testdata/format-1.cache', import.meta.url), 'utf8');
@@ -17,13 +17,17 @@ const sample = readFileSync(new URL('../../../testdata/format-1.cache', import.m
 /** Returns a prefix with the port 1, and a cache that has this value. */
 async function prepare(t: TestContext, options: ClientOptions = {}) {
   const directory = mkdtempSync(join(tmpdir(), 'cache-'));
-  t.after(() => rmSync(directory, { recursive: true }));
+  const clients: Client[] = [];
+  t.after(async () => {
+    await Promise.all(clients.map((client) => client.close())); // they can still write to the directory
+    rmSync(directory, { recursive: true });
+  });
   const prefix = `${t.name.replaceAll(' ', '-')}/`;
   const cache = join(directory, 'cache');
   const logs: string[] = [];
   const connect = (more: ClientOptions = {}) => {
     const client = open({ onError: ({ message }) => logs.push(message), onRecovery: (message) => logs.push(message), ...more });
-    t.after(() => client.close());
+    clients.push(client);
     return client;
   };
   /** Returns a relay that is down, and a client whose profile has it as the only endpoint. */
@@ -85,6 +89,18 @@ test('a worker starts in an outage', async (t) => {
   assert.equal((await job)?.text, 'x');
   await until(() => !config.fromCache);
   assert.deepEqual([config.value, config.error], [{ host: 'a' }, undefined]);
+});
+
+test('close waits for a write', async (t) => {
+  const { prefix, cache, client, connect, saved } = await prepare(t);
+  const config = await client.config(prefix, undefined, { cache });
+  const changed = (async () => {
+    for await (const { port } of config) if (port === '2') return client.close();
+  })();
+  const put = connect().put(`${prefix}port`, '2');
+  await changed;
+  assert.deepEqual(saved().settings, { port: '2' });
+  await put;
 });
 
 test('a hung disk stops nothing', async (t) => {
