@@ -84,7 +84,10 @@ func (r *Record) WatchProcess(dataDir string, shared bool) (previous *Crash, end
 	}
 }
 
-const memoryAdvice = "give it more memory, and keep memory-limit below the limit of its machine, container or ulimit"
+const (
+	memoryAdvice = "give it more memory, and keep memory-limit below the limit of its machine, container or ulimit"
+	threadAdvice = "raise its limit of processes (TasksMax, pids.max or ulimit -u)"
+)
 
 // explainCrash interprets the content of the file processName.
 func explainCrash(text string, now machineState, shared bool) Crash {
@@ -133,22 +136,27 @@ var (
 		`(sysMap|sysUsed|persistentalloc|stack(pool)?alloc|newArena|getempty|\(\*(mcache|mheap|pageAlloc)\))`)
 	lacksThreads = regexp.MustCompile(`\nruntime\.(newosproc|checkmcount)\(`)
 	fatalSignal  = regexp.MustCompile(`^SIG(ABRT|BUS|ILL|QUIT|SEGV|SYS|TRAP)`)
+	// With cgo, the runtime calls abort if pthread_create fails, and the stacks do not show it. The
+	// code SI_TKILL, which is -6 in 64 or 32 bits, tells abort from the signal of another process.
+	ownAbort = regexp.MustCompile(`^SIGABRT.*\nPC=.* sigcode=(18446744073709551610|4294967290)\b`)
 )
 
 func explainOutput(output string) Crash {
 	switch signal := fatalSignal.FindString(output); {
 	case lacksMemory.MatchString(output):
 		return Crash{Cause: "its previous process ran out of memory", Next: memoryAdvice, Recurs: true}
+	case ownAbort.MatchString(output):
+		return Crash{
+			Cause: "its previous process aborted, probably because it could not create a thread",
+			Next:  threadAdvice + ", or of address space (ulimit -v)", Recurs: true,
+		}
 	case signal != "":
 		return Crash{
 			Cause: "its previous process was ended by " + signal,
 			Next:  "find what sends this signal, such as a watchdog; its previous log has the stacks",
 		}
 	case lacksThreads.MatchString(output):
-		return Crash{
-			Cause: "its previous process could not create a thread",
-			Next:  "raise its limit of processes (TasksMax, pids.max or ulimit -u)", Recurs: true,
-		}
+		return Crash{Cause: "its previous process could not create a thread", Next: threadAdvice, Recurs: true}
 	}
 	return Crash{
 		Cause: "its previous process ended with a panic or a fatal error",

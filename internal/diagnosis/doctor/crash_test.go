@@ -28,6 +28,19 @@ func TestCrashIsExplainedWithoutItsMessage(t *testing.T) {
 	}
 }
 
+func TestAbortIsNotBlamedOnAnotherProcess(t *testing.T) {
+	for code, want := range map[string]string{
+		"18446744073709551610": "a thread",
+		"4294967290":           "a thread",
+		"0":                    "ended by SIGABRT",
+	} {
+		got := explainOutput("SIGABRT: abort\nPC=0x1 m=0 sigcode=" + code + "\n").Cause
+		if !strings.Contains(got, want) {
+			t.Errorf("code %s: got %q, want %q", code, got, want)
+		}
+	}
+}
+
 func TestOnlyACleanStopLeavesNoEvidence(t *testing.T) {
 	dir := t.TempDir()
 	first, endFirst := new(Record).WatchProcess(dir, true)

@@ -35,6 +35,28 @@ func TestLastMessages(t *testing.T) {
 	}
 }
 
+// The Go runtime cannot follow a stack of C code, so it prints the memory around it instead.
+func TestLastMessagesOmitADumpOfMemory(t *testing.T) {
+	const log = `runtime/cgo: pthread_create failed
+SIGABRT: abort
+PC=0x1 m=0 sigcode=0
+
+goroutine 0 gp=0x2 m=0 mp=0x3 [idle]:
+runtime: g 0 gp=0x2: unknown pc 0x1
+stack: frame={sp:0x7ffd00000010, fp:0x0} stack=[0x7ffd00000000,0x7ffd00001000)
+                   7 6 5 4  3 2 1 0   f e d c  b a 9 8  0123456789abcdef
+00007ffd00000000:                     00000000 00000000          ........
+00007ffd00000010: 00005952 414e4143  00000000 00000004  CANARY..........
+                  ^ SP
+                                     ^ <main.run+0x4>
+Aborted
+`
+	const want = "runtime/cgo: pthread_create failed | SIGABRT: abort | Aborted"
+	if got := lastMessages(log); got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 func TestEndOfFileHasOnlyRecentAndCompleteLines(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "log")
 	if err := os.WriteFile(path, []byte(strings.Repeat("x", maxFileBytes)+"\nend"), 0o600); err != nil {
