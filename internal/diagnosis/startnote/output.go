@@ -146,7 +146,7 @@ var (
 	signOfLife = anyOf(`^time=`, `^\{"`, `^member \S+ serves clients at `, `^The member runs until `, `sk_concord`)
 	// stackTrace also matches the registers that the Go runtime prints after a signal.
 	stackTrace = anyOf(`^\t`, `^\S+\(.*\)$`, `^(goroutine \d|created by |runtime stack:|PC=|\.\.\.|-----)`, `^\w+ +0x[0-9a-f]+$`)
-	// memoryDump matches what the Go runtime prints for a stack that it cannot follow, as in C code.
+	// memoryDump matches what the Go runtime prints for a stack that it cannot follow, as in C.
 	memoryDump = anyOf(`^runtime: g \d.*: unknown pc `, `^stack: frame=`, `^[0-9a-f]{8,16}: `, `^ +(\^ |\d \d \d \d )`)
 	// routine matches what systemd prints at each start and stop.
 	routine = anyOf(`^((Start|Stopp|Reload)(ed|ing)|Failed to start) `,
