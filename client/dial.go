@@ -131,7 +131,8 @@ func (c *connection) runningAttempt() *dialAttempt {
 }
 
 // payForRedial waits for a token if the last attempt to connect to e has timed out. It returns
-// false if ctx ends first.
+// false if ctx ends first, or if the turn of another endpoint is due. That endpoint dials only for
+// a call, so the calls must not wait at e.
 func (c *Client) payForRedial(ctx context.Context, e *endpoint, servesRenewals bool) bool {
 	e.waitingDials.Add(1)
 	defer e.waitingDials.Add(-1)
@@ -143,7 +144,7 @@ func (c *Client) payForRedial(ctx context.Context, e *endpoint, servesRenewals b
 	}
 	for since := e.dialTimedOut.Load(); since != nil; since = e.dialTimedOut.Load() {
 		isUrgent := servesRenewals && c.isRenewing()
-		if !c.hasOlderDial(*since, isUrgent) && c.budget.redials.permit(e, pay) {
+		if !c.hasOlderDial(*since, isUrgent) && c.budget.redials.permit(e, isUrgent, pay) {
 			var unpaid *time.Time
 			if c.budget.redials.isTakingTurns() { // a turn is for one of HTTP's concurrent handshakes
 				unpaid = new(time.Now())
@@ -151,7 +152,7 @@ func (c *Client) payForRedial(ctx context.Context, e *endpoint, servesRenewals b
 			e.dialTimedOut.Store(unpaid)
 			return true
 		}
-		if !retry.Sleep(ctx, c.budget.retryPause()) {
+		if c.budget.redials.awaitsOther(e) || !retry.Sleep(ctx, c.budget.retryPause()) {
 			return false
 		}
 	}

@@ -165,6 +165,30 @@ func testRepeatedHandshakesCostTokens(t *testing.T, count, recovering int) {
 	}
 }
 
+// The endpoint whose turn it is dials only when a call reaches it, after those before it.
+func TestNoTurnOfAnOverloadIsLate(t *testing.T) {
+	for _, count := range []int{3, 5} {
+		virtual.Subtest(t, fmt.Sprintf("%d members", count), func(t *testing.T) {
+			members, c, lease := connectToBusyMembers(t, count)
+			var lastDial atomic.Pointer[time.Time]
+			lastDial.Store(new(time.Now()))
+			delayDials(members, func(int64) time.Duration {
+				if pause := time.Since(*lastDial.Swap(new(time.Now()))); pause > 25*time.Second {
+					t.Errorf("the client has begun no connection for %v, want at most 25 s", pause)
+				}
+				return 0
+			})
+			for _, m := range members {
+				m.failHandshakesAfter(5 * time.Second)
+			}
+			dropConnections(members[0])
+			for began := time.Now(); time.Since(began) < 10*time.Minute; {
+				_ = renewLikeLock(t, c, lease) // fails
+			}
+		})
+	}
+}
+
 // A client with a JWT needs the HTTP API for its login, before any other call.
 func TestRepeatedHandshakesOfHTTPAreSpaced(t *testing.T) {
 	virtual.Run(t, func(t *testing.T) {

@@ -57,8 +57,9 @@ func (r *redials) recordLateHandshake(began time.Time) {
 }
 
 // permit reports whether the handshake with e may be repeated now. It calls pay only if it is the
-// turn of e. Without turns, a member that keeps failing could hide one that works.
-func (r *redials) permit(e *endpoint, pay func() bool) bool {
+// turn of e. Without turns, a member that keeps failing could hide one that works. If a renewal
+// waits, a turn is free of charge, because the copies of the renewal can take each token.
+func (r *redials) permit(e *endpoint, hasRenewal bool, pay func() bool) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.forgetOld()
@@ -66,7 +67,7 @@ func (r *redials) permit(e *endpoint, pay func() bool) bool {
 	if isOverloaded && !r.askForTurn(e) {
 		return false
 	}
-	if !pay() {
+	if isFree := isOverloaded && hasRenewal; !isFree && !pay() {
 		return false
 	}
 	r.lastRedial = time.Now()
@@ -87,12 +88,26 @@ func (r *redials) askForTurn(e *endpoint) bool {
 	if _, hasAsked := r.turns[e]; !hasAsked {
 		r.turns[e] = time.Time{}
 	}
+	return r.isDue() && !r.isBehindOther(e)
+}
+
+// awaitsOther reports whether the next handshake is due at an endpoint other than e.
+func (r *redials) awaitsOther(e *endpoint) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.forgetOld()
+	return r.isDue() && r.isBehindOther(e)
+}
+
+func (r *redials) isDue() bool { return time.Since(r.lastRedial) >= pauseStalls*r.stall }
+
+func (r *redials) isBehindOther(e *endpoint) bool {
 	for _, other := range r.turns {
 		if other.Before(r.turns[e]) {
-			return false
+			return true
 		}
 	}
-	return time.Since(r.lastRedial) >= pauseStalls*r.stall
+	return false
 }
 
 func (r *redials) forgetOld() {

@@ -19,7 +19,7 @@ func TestEndpointsTakeTurnsHoweverLateTheyAsk(t *testing.T) {
 			r.recordLateHandshake(time.Now())
 			time.Sleep(25 * time.Second)
 			for _, e := range endpoints {
-				if r.permit(e, func() bool { return true }) {
+				if r.permit(e, false, func() bool { return true }) {
 					turns += e.address
 				}
 			}

@@ -123,7 +123,7 @@ func (r *renewal) startCopy(slow *endpoint) bool {
 	r.client.stopDialing(target) // so that the copy waits for its connection
 
 	isPaid := func() bool { return true } // the token includes a new connection
-	if target.dialTimedOut.Load() != nil && r.client.budget.redials.permit(target, isPaid) {
+	if target.dialTimedOut.Load() != nil && r.client.budget.redials.permit(target, true, isPaid) {
 		target.dialTimedOut.Store(nil)
 	}
 	go r.runCopy(slow, target)
