@@ -144,7 +144,7 @@ func (c *Client) payForRedial(ctx context.Context, e *endpoint, servesRenewals b
 	}
 	for since := e.dialTimedOut.Load(); since != nil; since = e.dialTimedOut.Load() {
 		isUrgent := servesRenewals && c.isRenewing()
-		if !c.hasOlderDial(*since, isUrgent) && c.budget.redials.permit(e, isUrgent, pay) {
+		if !c.hasOlderDial(*since, isUrgent) && c.budget.redials.permit(e, servesRenewals, pay) {
 			var unpaid *time.Time
 			if c.budget.redials.isTakingTurns() { // a turn is for one of HTTP's concurrent handshakes
 				unpaid = new(time.Now())

@@ -167,26 +167,35 @@ func testRepeatedHandshakesCostTokens(t *testing.T, count, recovering int) {
 
 // The endpoint whose turn it is dials only when a call reaches it, after those before it.
 func TestNoTurnOfAnOverloadIsLate(t *testing.T) {
-	for _, count := range []int{3, 5} {
-		virtual.Subtest(t, fmt.Sprintf("%d members", count), func(t *testing.T) {
-			members, c, lease := connectToBusyMembers(t, count)
-			var lastDial atomic.Pointer[time.Time]
-			lastDial.Store(new(time.Now()))
-			delayDials(members, func(int64) time.Duration {
-				if pause := time.Since(*lastDial.Swap(new(time.Now()))); pause > 25*time.Second {
-					t.Errorf("the client has begun no connection for %v, want at most 25 s", pause)
-				}
-				return 0
-			})
-			for _, m := range members {
-				m.failHandshakesAfter(5 * time.Second)
-			}
-			dropConnections(members[0])
-			for began := time.Now(); time.Since(began) < 10*time.Minute; {
-				_ = renewLikeLock(t, c, lease) // fails
-			}
-		})
+	calls := map[string]func(*testing.T, *client.Client, kv.LeaseID) error{"renewals": renewLikeLock, "reads": readOnce}
+	for name, call := range calls {
+		for _, count := range []int{3, 5} {
+			virtual.Subtest(t, fmt.Sprintf("%s at %d members", name, count), func(t *testing.T) { testNoTurnIsLate(t, count, call) })
+		}
 	}
+}
+
+func testNoTurnIsLate(t *testing.T, count int, call func(*testing.T, *client.Client, kv.LeaseID) error) {
+	members, c, lease := connectToBusyMembers(t, count)
+	expectRecent := func(dial *time.Time) {
+		if pause := time.Since(*dial); pause > 25*time.Second {
+			t.Errorf("the client has begun no connection for %v, want at most 25 s", pause)
+		}
+	}
+	var lastDial atomic.Pointer[time.Time]
+	lastDial.Store(new(time.Now()))
+	delayDials(members, func(int64) time.Duration {
+		expectRecent(lastDial.Swap(new(time.Now())))
+		return 0
+	})
+	for _, m := range members {
+		m.failHandshakesAfter(5 * time.Second)
+	}
+	dropConnections(members[0])
+	for began := time.Now(); time.Since(began) < 10*time.Minute; {
+		_ = call(t, c, lease) // fails
+	}
+	expectRecent(lastDial.Load())
 }
 
 // A client with a JWT needs the HTTP API for its login, before any other call.

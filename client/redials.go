@@ -57,9 +57,9 @@ func (r *redials) recordLateHandshake(began time.Time) {
 }
 
 // permit reports whether the handshake with e may be repeated now. It calls pay only if it is the
-// turn of e. Without turns, a member that keeps failing could hide one that works. If a renewal
-// waits, a turn is free of charge, because the copies of the renewal can take each token.
-func (r *redials) permit(e *endpoint, hasRenewal bool, pay func() bool) bool {
+// turn of e. Without turns, a member that keeps failing could hide one that works. The turn of a
+// connection that can serve renewals is free, because copies and probes can take each token.
+func (r *redials) permit(e *endpoint, servesRenewals bool, pay func() bool) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.forgetOld()
@@ -67,7 +67,7 @@ func (r *redials) permit(e *endpoint, hasRenewal bool, pay func() bool) bool {
 	if isOverloaded && !r.askForTurn(e) {
 		return false
 	}
-	if isFree := isOverloaded && hasRenewal; !isFree && !pay() {
+	if isFree := isOverloaded && servesRenewals; !isFree && !pay() {
 		return false
 	}
 	r.lastRedial = time.Now()

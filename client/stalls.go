@@ -70,7 +70,7 @@ func (c *Client) probe(ctx context.Context, e *endpoint, pay func() bool) {
 // raceHandshake opens a second connection if e is the only endpoint, and uses it if it is ready
 // first. No other endpoint can overtake e, which may be a proxy that has chosen a paused member.
 func (c *Client) raceHandshake(ctx context.Context, e *endpoint) {
-	if len(c.endpoints()) > 1 || !c.budget.redials.permit(e, c.isRenewing(), c.takeForConnection) {
+	if len(c.endpoints()) > 1 || !c.budget.redials.permit(e, true, c.takeForConnection) {
 		return
 	}
 	e.dialTimedOut.Store(nil) // paid
