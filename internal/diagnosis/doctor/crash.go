@@ -136,8 +136,8 @@ var (
 		`(sysMap|sysUsed|persistentalloc|stack(pool)?alloc|newArena|getempty|\(\*(mcache|mheap|pageAlloc)\))`)
 	lacksThreads = regexp.MustCompile(`\nruntime\.(newosproc|checkmcount)\(`)
 	fatalSignal  = regexp.MustCompile(`^SIG(ABRT|BUS|ILL|QUIT|SEGV|SYS|TRAP)`)
-	// With cgo, the runtime calls abort if pthread_create fails, and the stacks do not show it. The
-	// code SI_TKILL, which is -6 in 64 or 32 bits, tells abort from the signal of another process.
+	// With cgo, the runtime calls abort if malloc or pthread_create fails; the stacks show neither.
+	// The code SI_TKILL, -6 in 64 or 32 bits, tells abort from the signal of another process.
 	ownAbort = regexp.MustCompile(`^SIGABRT.*\nPC=.* sigcode=(18446744073709551610|4294967290)\b`)
 )
 
@@ -147,8 +147,8 @@ func explainOutput(output string) Crash {
 		return Crash{Cause: "its previous process ran out of memory", Next: memoryAdvice, Recurs: true}
 	case ownAbort.MatchString(output):
 		return Crash{
-			Cause: "its previous process aborted, probably because it could not create a thread",
-			Next:  threadAdvice + ", or of address space (ulimit -v)", Recurs: true,
+			Cause: "its previous process aborted, probably because it was out of memory or could not create a thread",
+			Next:  memoryAdvice + "; or " + threadAdvice, Recurs: true,
 		}
 	case signal != "":
 		return Crash{

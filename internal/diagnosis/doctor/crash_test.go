@@ -41,6 +41,14 @@ func TestAbortIsNotBlamedOnAnotherProcess(t *testing.T) {
 	}
 }
 
+// With cgo, the stack of a new thread can be the allocation that exceeds a limit of memory.
+func TestAbortAdvisesOnMemoryAndThreads(t *testing.T) {
+	advice := explainOutput("SIGABRT: abort\nPC=0x1 m=0 sigcode=4294967290\n").Next
+	if !strings.Contains(advice, memoryAdvice) || !strings.Contains(advice, threadAdvice) {
+		t.Errorf("the advice is %q, want that for memory and that for threads", advice)
+	}
+}
+
 func TestOnlyACleanStopLeavesNoEvidence(t *testing.T) {
 	dir := t.TempDir()
 	first, endFirst := new(Record).WatchProcess(dir, true)
