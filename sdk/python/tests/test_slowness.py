@@ -1,6 +1,7 @@
 """What a client does, and does not do, after a timeout."""
 
 import asyncio
+import math
 import os
 import socket
 import subprocess
@@ -65,18 +66,21 @@ class Tokens(unittest.TestCase):
             redials.record_late_handshake(began)
         self.assertFalse(redials.is_overloaded)
         clock.return_value = 13
-        redials.record(a)
+        redials.record()
+        self.assertEqual(redials.turn_delay(), math.inf)
         redials.record_late_handshake(3)
-        self.assertEqual([redials.ask_for_turn(a), redials.ask_for_turn(b)], [20, 20])
-        clock.return_value += 20
-        redials.record(a)
-        self.assertEqual([redials.ask_for_turn(a), redials.ask_for_turn(b)], [30, 20])
+        for endpoint in (a, b, a):
+            self.assertEqual(redials.turn_delay(), 20)
+            clock.return_value += 20
+            self.assertEqual((redials.turn_delay(), redials.take_turn([a, b])), (0, endpoint))
         clock.return_value += 25
         redials.record_late_handshake(clock.return_value)
         clock.return_value += 25
-        self.assertEqual([redials.ask_for_turn(a), redials.ask_for_turn(b)], [5, 0])
+        self.assertEqual(redials.overload_left(), 5)
         clock.return_value += 5
-        self.assertEqual([redials.ask_for_turn(a), redials.ask_for_turn(b)], [0, 0])
+        self.assertEqual([redials.overload_left(), redials.turn_delay()], [0, math.inf])
+        redials.record()
+        self.assertEqual(redials.overload_left(), 0)
 
     def test_refill_and_reserve(self) -> None:
         def take_all(*, is_renewal: bool) -> int:
@@ -266,7 +270,7 @@ class Slowness(Cluster):
         self.addAsyncCleanup(transport.close)
         failover = transport.failover
         [endpoint] = await failover.members.best_first(LONG)
-        attempt = mock.Mock(endpoint=endpoint, is_paid=False)
+        attempt = mock.Mock(endpoint=endpoint, is_paid=False, is_redial=False)
         for _ in range(2):
             with self.assertRaises(concord.ConcordError):
                 await failover.pool.take(attempt)

@@ -14,6 +14,8 @@ export class Attempt {
   isFirst = true;
   /** A token of the budget has paid for the attempt, and for its connection. */
   isPaid = false;
+  /** The attempt has the turn to repeat a handshake during an overload. */
+  isRedial = false;
   /** Another connection to the endpoint is silent; the idle ones can lead to the same member. */
   needsNewConnection = false;
   /** Another connection to the endpoint has completed the call, so losing this one is free. */

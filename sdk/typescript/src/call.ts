@@ -176,6 +176,22 @@ export class Call<T> {
       this.#nextRoundAt = Infinity;
     }
     const usable = endpoints.filter((endpoint) => this.#isUsable(endpoint));
+    const timedOut = usable.filter(({ pool }) => pool.hasTimedOut);
+    const redialDelayMs = timedOut.length > 0 ? this.#failover.budget.redials.turnDelayMs() : Infinity;
+    if (redialDelayMs === 0) return this.#sendRedial(timedOut, endpoints);
+    return Math.min(this.#sendAmong(usable, endpoints), redialDelayMs);
+  }
+
+  /** The turn of an overload costs no token, because copies can take each one. */
+  #sendRedial(candidates: Endpoint[], endpoints: Endpoint[]): number {
+    const redial = this.#attempt(this.#failover.budget.redials.takeTurn(candidates), endpoints);
+    redial.isRedial = true;
+    redial.isPaid = true;
+    redial.needsNewConnection = true;
+    return this.#start(redial);
+  }
+
+  #sendAmong(usable: Endpoint[], endpoints: Endpoint[]): number {
     const untried = usable.filter((endpoint) => !this.#awaited.has(endpoint));
     if (this.#isFree && untried[0]) {
       this.#isFree = false;

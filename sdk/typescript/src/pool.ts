@@ -59,6 +59,10 @@ export class Pool {
   /** The connections that were closed after a timeout. The replacement of each costs a token. */
   #givenUp = 0;
 
+  get hasTimedOut(): boolean {
+    return this.#givenUp > 0;
+  }
+
   /** Returns a connection whose handshake has finished. */
   async take(attempt: Attempt, budget: Budget, connect: () => Socket): Promise<Connection> {
     const start = () => this.#start(connect(), budget);
@@ -67,7 +71,7 @@ export class Pool {
       const idle = attempt.needsNewConnection ? undefined : this.#takeIdle();
       if (idle) return this.#finish(this.#reuseOrReplace(idle, start), attempt.signal);
       if (this.#mayConnect(attempt, budget)) return this.#finish(start(), attempt.signal);
-      await budget.wait(budget.redials.askForTurn(this) || budget.delayMs(attempt), attempt.signal);
+      await budget.wait(budget.redials.overloadLeftMs() || budget.delayMs(attempt), attempt.signal);
     }
   }
 
@@ -122,10 +126,10 @@ export class Pool {
 
   #mayConnect(attempt: Attempt, budget: Budget): boolean {
     if (this.#givenUp === 0) return true;
-    if (budget.redials.askForTurn(this) > 0) return false;
+    if (budget.redials.overloadLeftMs() > 0) return attempt.isRedial;
     if (!attempt.isPaid && !budget.take(attempt)) return false;
     this.#givenUp--;
-    budget.redials.record(this);
+    budget.redials.record();
     return true;
   }
 

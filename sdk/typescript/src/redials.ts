@@ -6,10 +6,7 @@
 /** A proxy that has not yet noticed the failure of one member makes handshakes late for less. */
 const overloadMs = 10_000;
 const pauseMs = 20_000;
-/**
- * The time without a handshake after which the client forgets an overload. The endpoint whose turn
- * it is may no longer ask.
- */
+/** The time without a handshake after which the client forgets an overload. */
 const quietMs = 30_000;
 
 export class Redials {
@@ -17,7 +14,7 @@ export class Redials {
   #firstLate = Infinity;
   #lastLate = -Infinity;
   #lastRedial = -Infinity;
-  /** The last redial of each pool that has asked for one during the overload. */
+  /** The last turn of each endpoint during the overload. */
   readonly #turns = new Map<object, number>();
 
   get isOverloaded(): boolean {
@@ -36,23 +33,32 @@ export class Redials {
     this.#firstLate = Math.min(this.#firstLate, this.#lastLate);
   }
 
-  /**
-   * Returns the time until the next try, or 0. Without turns, a member that keeps failing could
-   * hide one that works.
-   */
-  askForTurn(pool: object): number {
-    this.#forgetIfQuiet();
-    if (!this.isOverloaded) return 0;
-    const own = this.#turns.get(pool) ?? -Infinity;
-    this.#turns.set(pool, own);
-    const isNext = own === Math.min(...this.#turns.values());
-    const due = isNext ? this.#lastRedial + pauseMs : this.#quietAt();
-    return Math.max(0, due - performance.now());
+  /** Returns the time until the client forgets the overload unless a handshake begins, or 0. */
+  overloadLeftMs(): number {
+    return this.isOverloaded ? Math.max(0, this.#quietAt() - performance.now()) : 0;
   }
 
-  record(pool: object): void {
+  /** Returns the time until the next turn. Only an overload has turns. */
+  turnDelayMs(): number {
+    return this.overloadLeftMs() > 0 ? Math.max(0, this.#lastRedial + pauseMs - performance.now()) : Infinity;
+  }
+
+  /**
+   * Returns the endpoint that has waited longest. Without turns, a member that keeps failing could
+   * hide one that works.
+   */
+  takeTurn<T extends object>(endpoints: T[]): T {
+    const lastTurn = (endpoint: T) => this.#turns.get(endpoint) ?? -Infinity;
+    const next = endpoints.reduce((best, other) => (lastTurn(other) < lastTurn(best) ? other : best));
     this.#lastRedial = performance.now();
-    if (this.isOverloaded) this.#turns.set(pool, this.#lastRedial);
+    this.#turns.set(next, this.#lastRedial);
+    return next;
+  }
+
+  /** Records a repeated handshake outside an overload. */
+  record(): void {
+    this.#forgetIfQuiet();
+    this.#lastRedial = performance.now();
   }
 
   #quietAt(): number {

@@ -259,8 +259,8 @@ export class Transport implements Log {
     }
   }
 
-  #startLogin({ endpoint, isPaid, isRenewal, needsNewConnection }: Attempt): Login {
-    const attempt = Object.assign(new Attempt(endpoint), { isPaid, isRenewal, needsNewConnection });
+  #startLogin({ endpoint, isPaid, isRedial, isRenewal, needsNewConnection }: Attempt): Login {
+    const attempt = Object.assign(new Attempt(endpoint), { isPaid, isRedial, isRenewal, needsNewConnection });
     const limitMs = Math.max(lingerMs, this.timeoutMs / 2);
     const result = within(limitMs, attempt, this.#logIn(attempt)).finally(() => this.#logins.delete(login));
     const login: Login = { attempt, result };

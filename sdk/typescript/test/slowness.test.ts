@@ -257,17 +257,22 @@ test('endpoints take turns in an overload', (t) => {
   fail(1000, 3000);
   fail(2000, 12_000);
   assert.equal(redials.isOverloaded, false);
+  assert.equal(redials.turnDelayMs(), Infinity);
   fail(3000, 13_000);
-  redials.record(a);
-  assert.deepEqual([redials.askForTurn(a), redials.askForTurn(b)], [20_000, 20_000]);
-  now += 20_000;
-  redials.record(a);
-  assert.deepEqual([redials.askForTurn(a), redials.askForTurn(b)], [30_000, 20_000]);
+  redials.record();
+  for (const endpoint of [a, b, a]) {
+    assert.equal(redials.turnDelayMs(), 20_000);
+    now += 20_000;
+    assert.equal(redials.turnDelayMs(), 0);
+    assert.equal(redials.takeTurn([a, b]), endpoint);
+  }
   fail(now, now + 25_000);
   now += 25_000;
-  assert.deepEqual([redials.askForTurn(a), redials.askForTurn(b)], [5000, 0]);
+  assert.equal(redials.overloadLeftMs(), 5000);
   now += 5000;
-  assert.deepEqual([redials.askForTurn(a), redials.askForTurn(b)], [0, 0]);
+  assert.deepEqual([redials.overloadLeftMs(), redials.turnDelayMs()], [0, Infinity]);
+  redials.record();
+  assert.equal(redials.overloadLeftMs(), 0);
 });
 
 test('the replacement of a connection costs a token', async (t) => {

@@ -21,6 +21,8 @@ class Attempt:
     is_first: bool = True
     is_paid: bool = False
     """A token of the budget has paid for the attempt, and for its connection."""
+    is_redial: bool = False
+    """The attempt has the turn to repeat a handshake during an overload."""
     needs_new_connection: bool = False
     """Another connection to the endpoint is silent, and the idle ones can lead to the same member."""
     is_replaced: bool = False

@@ -174,6 +174,19 @@ class Call(Generic[T]):
             self._refused.clear()
             self._next_round_at = math.inf
         usable = [endpoint for endpoint in endpoints if self._is_usable(endpoint)]
+        timed_out = [endpoint for endpoint in usable if self._failover.pool.has_timed_out(endpoint)]
+        redial_delay = self._failover.budget.redials.turn_delay() if timed_out else math.inf
+        if redial_delay == 0:
+            return self._send_redial(timed_out, endpoints)
+        return min(self._send_among(usable, endpoints), redial_delay)
+
+    def _send_redial(self, candidates: list[Endpoint], endpoints: list[Endpoint]) -> float:
+        """The turn of an overload costs no token, because copies can take each one."""
+        redial = self._attempt(self._failover.budget.redials.take_turn(candidates), endpoints)
+        redial.is_redial = redial.is_paid = redial.needs_new_connection = True
+        return self._start(redial)
+
+    def _send_among(self, usable: list[Endpoint], endpoints: list[Endpoint]) -> float:
         untried = [endpoint for endpoint in usable if endpoint not in self._awaited]
         if self._is_free and untried:
             self._is_free = False

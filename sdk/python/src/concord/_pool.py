@@ -53,7 +53,7 @@ class Pool:
                     return await self._finish(endpoint, self._spare[endpoint].pop())
             if self._may_connect(attempt):
                 return await self._finish(endpoint, self._start_handshake(endpoint))
-            delay = self._budget.redials.ask_for_turn(endpoint) or self._budget.delay(is_renewal=attempt.is_renewal)
+            delay = self._budget.redials.overload_left() or self._budget.delay(is_renewal=attempt.is_renewal)
             await self._budget.wait(delay, asyncio.Event())
         raise unavailable("the client is closed")
 
@@ -83,6 +83,9 @@ class Pool:
     def record_refusal(self, connection: Connection) -> None:
         self._refusals[connection.endpoint].record(connection)
 
+    def has_timed_out(self, endpoint: Endpoint) -> bool:
+        return self._given_up[endpoint] > 0
+
     def forgive(self, endpoint: Endpoint) -> None:
         """Make new connections free again, because the member no longer causes timeouts."""
         self._given_up.pop(endpoint, None)
@@ -109,12 +112,12 @@ class Pool:
     def _may_connect(self, attempt: Attempt) -> bool:
         if not self._given_up[attempt.endpoint]:
             return True
-        if self._budget.redials.ask_for_turn(attempt.endpoint) > 0:
-            return False
+        if self._budget.redials.overload_left() > 0:
+            return attempt.is_redial
         is_paid = attempt.is_paid or self._budget.take(is_renewal=attempt.is_renewal)
         if is_paid:
             self._given_up[attempt.endpoint] -= 1
-            self._budget.redials.record(attempt.endpoint)
+            self._budget.redials.record()
         return is_paid
 
     def _keep(self, connection: Connection) -> None:

@@ -6,6 +6,7 @@ load that keeps a cluster from finishing any.
 """
 
 import math
+from collections.abc import Sequence
 
 from ._settings import Endpoint
 from ._time import now
@@ -14,7 +15,7 @@ _OVERLOAD_SECONDS = 10.0
 """A proxy that has not yet noticed the failure of one member makes handshakes late for a shorter time."""
 _PAUSE_SECONDS = 20.0
 _QUIET_SECONDS = 30.0
-"""Without a handshake, the client then forgets an overload. The endpoint whose turn it is may no longer ask."""
+"""Without a handshake, the client then forgets an overload."""
 
 
 class Redials:
@@ -22,7 +23,7 @@ class Redials:
         self._progress_at = self._last_late = self._last_redial = -math.inf
         self._first_late = math.inf
         self._turns: dict[Endpoint, float] = {}
-        """The last redial of each endpoint that has asked for one during the overload."""
+        """The last turn of each endpoint during the overload."""
 
     @property
     def is_overloaded(self) -> bool:
@@ -39,20 +40,24 @@ class Redials:
         self._last_late = now()
         self._first_late = min(self._first_late, self._last_late)
 
-    def ask_for_turn(self, endpoint: Endpoint) -> float:
-        """Return the seconds until the next try, or 0. Without turns, a member that keeps failing could hide one that works."""
-        self._forget_if_quiet()
-        if not self.is_overloaded:
-            return 0
-        own = self._turns.setdefault(endpoint, -math.inf)
-        is_next = own == min(self._turns.values())
-        due = self._last_redial + _PAUSE_SECONDS if is_next else self._quiet_at()
-        return max(0, due - now())
+    def overload_left(self) -> float:
+        """Return the seconds after which the client forgets the overload unless a handshake begins, or 0."""
+        return max(0, self._quiet_at() - now()) if self.is_overloaded else 0
 
-    def record(self, endpoint: Endpoint) -> None:
+    def turn_delay(self) -> float:
+        """Return the seconds until the next turn. Only an overload has turns."""
+        return max(0, self._last_redial + _PAUSE_SECONDS - now()) if self.overload_left() > 0 else math.inf
+
+    def take_turn(self, endpoints: Sequence[Endpoint]) -> Endpoint:
+        """Return the endpoint that has waited longest. Without turns, a member that keeps failing could hide one that works."""
+        endpoint = min(endpoints, key=lambda endpoint: self._turns.get(endpoint, -math.inf))
+        self._turns[endpoint] = self._last_redial = now()
+        return endpoint
+
+    def record(self) -> None:
+        """Record a repeated handshake outside an overload."""
+        self._forget_if_quiet()
         self._last_redial = now()
-        if self.is_overloaded:
-            self._turns[endpoint] = self._last_redial
 
     def _quiet_at(self) -> float:
         return max(self._last_late, self._last_redial) + _QUIET_SECONDS
