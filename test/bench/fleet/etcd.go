@@ -131,6 +131,9 @@ func (s *etcdStore) rollOut(ctx context.Context, version, machines int) error {
 	}
 	accepted := map[string]bool{}
 	for response := range s.root.Watch(ctx, reportPrefix, clientv3.WithPrefix(), clientv3.WithRev(written.Header.Revision)) {
+		if err := response.Err(); err != nil {
+			return fmt.Errorf("watch the reports: %w", err)
+		}
 		for _, event := range response.Events {
 			if string(event.Kv.Value) == want {
 				accepted[string(event.Kv.Key)] = true
