@@ -64,8 +64,8 @@ type Decision struct {
 //  8. moveLeader: the leadership moves to the leader zone, and away from a member that should never
 //     vote.
 //
-// Decide skips an action after which the cluster would tolerate fewer failures; see
-// keepsFaultTolerance. The only exception is a step towards a lower target.
+// Decide skips an action after which the cluster would tolerate fewer failures, and explains this;
+// see keepsFaultTolerance. The only exception is a step towards a lower target.
 //
 // Without CanDemote, dead voters are removed instead of demoted, and no other voter loses its vote.
 func Decide(v View) Decision {
@@ -91,11 +91,16 @@ func Decide(v View) Decision {
 	}
 	for _, rule := range rules {
 		action := rule(&d)
-		if action != nil && c.keepsFaultTolerance(action) {
-			d.Action = action
-			d.Explanation = append([]string{action.Reason}, d.Explanation...)
-			break
+		if action == nil {
+			continue
 		}
+		if !c.keepsFaultTolerance(action) {
+			d.explain("only %d of %d voters work, so this change waits: %s", c.workingVoters, len(c.voters), action.Reason)
+			continue
+		}
+		d.Action = action
+		d.Explanation = append([]string{action.Reason}, d.Explanation...)
+		break
 	}
 	if !v.Enabled && len(d.Explanation) > 0 {
 		d.Action = nil
@@ -169,6 +174,10 @@ func newCluster(v *View) *cluster {
 }
 
 func (c *cluster) hasMajorityInContact() bool { return c.respondingVoters >= quorum(len(c.voters)) }
+
+// mayRemove reports whether a majority of the voters works. Otherwise the joint configuration may
+// need a removed member, which older programs disconnect at once.
+func (c *cluster) mayRemove() bool { return c.workingVoters >= quorum(len(c.voters)) }
 
 // inContact reports whether the leader has received a message from the member within
 // ContactTimeout.
@@ -341,6 +350,10 @@ func (c *cluster) replaceDeadVoter(d *Decision) *Action {
 		return nil
 	}
 	spare := c.mostUseful(c.promotable, without(c.voters, dead...))
+	if !c.mayRemove() && slices.ContainsFunc(dead, c.canStay) {
+		// A removal has to wait, but a demotion can restore the working majority.
+		dead = slices.DeleteFunc(slices.Clone(dead), func(m *Member) bool { return !c.canStay(m) })
+	}
 	if i := slices.IndexFunc(dead, func(m *Member) bool { return c.namesakes[m] != nil }); i >= 0 {
 		// Replace a voter with a namesake first.
 		spare = c.namesakes[dead[i]]
@@ -459,8 +472,8 @@ func (c *cluster) keepsFaultTolerance(a *Action) bool {
 	// membership change.
 	toleranceBefore := c.workingVoters - quorum(len(c.voters))
 	toleranceAfter := working - quorum(voters)
-	if len(a.Remove) > 0 && toleranceBefore < 0 {
-		return false // older programs disconnect a removed member at once, but the joint configuration may need it
+	if len(a.Remove) > 0 && !c.mayRemove() {
+		return false
 	}
 	demotesTowardsTarget := len(a.Demote) > 0 && voters >= c.TargetVoters
 	if demotesTowardsTarget && working == voters {

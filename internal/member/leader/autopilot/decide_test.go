@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -175,6 +176,36 @@ func TestNewLearnerWaitsForItsNamesake(t *testing.T) {
 		v.Members[4].PeerAddrs = []string{"moved:2380"}
 		if got := Decide(v).Action.String(); got != want {
 			t.Errorf("%s: got the action %s, want %s", cluster, got, want)
+		}
+	}
+}
+
+// A voter that is slow to apply the log still commits entries, but counts as failed. With a second
+// failure, no member may be removed, so a demotion must restore the working majority first.
+func TestDecideWithoutWorkingMajority(t *testing.T) {
+	const waits = "only 1 of 3 voters work, so this change waits: "
+	for _, test := range []struct {
+		cluster     string
+		canDemote   bool
+		action      string
+		explanation string
+	}{
+		{"v1 v2 v3:9m l4=n3 l5", true, "+[5] -[] demotes [2]", "(n2 does not apply the log in time): n5 (5) replaces it"},
+		{"v1 v2 v3:9m? l5", true, "+[5] -[] demotes [2]", "n5 (5) replaces it"},
+		{"v1 v2 v3:9m l5", true, "+[5] -[] demotes [3]", "n3 (3) has not responded for 9m: n5 (5) replaces it"},
+		{"v1 v2 v3:9m l4=n3", true, "none", waits + "n3 (4) has rejoined without its data"},
+		{"v1 v2 v3:9m l5", false, "none", waits + "n3 (3) has not responded for 9m: n5 (5) replaces it"},
+	} {
+		v := parseView(t, 3, test.cluster)
+		v.CanDemote = test.canDemote
+		v.Members[1].Fault, v.Members[1].FailedFor = replica.FaultApply, deadAfter
+		d := Decide(v)
+		action := d.Action.String()
+		if d.Action != nil {
+			action += fmt.Sprintf(" demotes %d", d.Action.Demote)
+		}
+		if explanation := strings.Join(d.Explanation, "; "); action != test.action || !strings.Contains(explanation, test.explanation) {
+			t.Errorf("%q: got %s with the explanation %q, want %s with %q", test.cluster, action, explanation, test.action, test.explanation)
 		}
 	}
 }
