@@ -2,13 +2,18 @@ package etcdapi_test
 
 import (
 	"context"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 
 	"github.com/concord-kv/concord/internal/api/etcdapi/lockpb"
+	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/kv/kvtest"
 )
 
 func campaign(name, value string, lease int64) func(lockpb.Message) {
@@ -26,6 +31,51 @@ func byLeader(leader lockpb.Message, value string) func(lockpb.Message) {
 
 func electionOf(name string) func(lockpb.Message) {
 	return func(m lockpb.Message) { m.With("name", []byte(name)) }
+}
+
+// waitingReads is a store whose linearizable reads end only with their context, and with the error
+// that a member returns then.
+type waitingReads struct {
+	*kvtest.Model
+	began chan struct{}
+}
+
+func (s *waitingReads) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
+	if r.Level == kv.Eventual {
+		return s.Model.Range(ctx, r)
+	}
+	close(s.began)
+	<-ctx.Done()
+	return kv.RangeResult{}, kv.ErrTimeout
+}
+
+func TestInterruptedReadNamesTheCause(t *testing.T) {
+	for _, cause := range []string{"no leader", "server stopped"} {
+		t.Run(cause, func(t *testing.T) {
+			store := &waitingReads{Model: model(), began: make(chan struct{})}
+			var lost atomic.Bool
+			leader := func() kv.MemberID {
+				if lost.Load() {
+					return 0
+				}
+				return leaderID()
+			}
+			g, conn := serveAPI(t, store, leader, options{gate: gate.Config{NoLeader: 20 * time.Millisecond}})
+			s := &lockClient{t: t, conn: conn, schema: lockpb.New(), store: store.Model}
+			result := make(chan error, 1)
+			go func() {
+				_, err := s.call(metadata.AppendToOutgoingContext(t.Context(), "hasleader", "true"), "Leader", electionOf("e"))
+				result <- err
+			}()
+			<-store.began
+			if cause == "no leader" {
+				lost.Store(true)
+			} else {
+				g.Close()
+			}
+			wantStatus(t, <-result, codes.Unavailable, "etcdserver: "+cause)
+		})
+	}
 }
 
 func TestElection(t *testing.T) {

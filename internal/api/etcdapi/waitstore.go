@@ -2,6 +2,10 @@ package etcdapi
 
 import (
 	"context"
+	"errors"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/concord-kv/concord/kv"
 )
@@ -43,9 +47,15 @@ func (s waitingStore) Range(ctx context.Context, r kv.Range) (kv.RangeResult, er
 	if s.policy == likeEtcd && r.Level == kv.Eventual {
 		s.policy = leaderOnly // saves a timer
 	}
-	return withLeader(s.api.withAddress(ctx), s.api, s.policy, readCall, func(ctx context.Context) (kv.RangeResult, error) {
+	res, err := withLeader(s.api.withAddress(ctx), s.api, s.policy, readCall, func(ctx context.Context) (kv.RangeResult, error) {
 		return s.Store.Range(ctx, r)
 	})
+	// The member reports a timeout if [API.whileUseful] interrupts a call. Only a write needs that
+	// error, because its outcome is unknown.
+	if errors.Is(err, kv.ErrTimeout) && status.Code(context.Cause(ctx)) == codes.Unavailable {
+		return res, context.Cause(ctx)
+	}
+	return res, err
 }
 
 func (s waitingStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
