@@ -96,11 +96,21 @@ func (w *world) post(path, body string) {
 }
 
 // cut pauses the other members. For the used member, this equals a partition.
-func (w *world) cut() { w.signalOthers(syscall.SIGSTOP) }
+func (w *world) cut() { w.pause(w.Others(w.used)...) }
 
-func (w *world) signalOthers(signal syscall.Signal) {
+func (w *world) reconnect() {
 	for _, m := range w.Others(w.used) {
-		check(w.t, m.Cmd.Process.Signal(signal))
+		check(w.t, m.Resume())
+	}
+}
+
+// pause returns when the members can no longer receive a call.
+func (w *world) pause(members ...*cluster.Member) {
+	for _, m := range members {
+		check(w.t, m.Pause())
+	}
+	for _, m := range members {
+		cluster.Until(w.t, "the pause", func(context.Context) error { return m.CheckPaused() })
 	}
 }
 
@@ -140,7 +150,7 @@ var failures = map[string]func(*world) outcomes{
 	"reconnected": func(w *world) outcomes {
 		w.cut()
 		time.Sleep(lasting)
-		return w.sendBefore(func() { w.signalOthers(syscall.SIGCONT) })
+		return w.sendBefore(w.reconnect)
 	},
 	"starting": func(w *world) outcomes {
 		w.restartAlone()
@@ -157,7 +167,7 @@ var failures = map[string]func(*world) outcomes{
 		return w.sendBefore(func() { check(w.t, w.used.Cmd.Process.Signal(syscall.SIGTERM)) })
 	},
 	"paused": func(w *world) outcomes {
-		check(w.t, w.used.Pause())
+		w.pause(w.used)
 		return w.sendBefore(func() { check(w.t, w.used.Resume()) })
 	},
 	"full": func(w *world) outcomes {
