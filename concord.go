@@ -217,19 +217,6 @@ func (n *Node) ChangeSettings(ctx context.Context, change func(*Settings)) error
 	return n.member.ChangeSettings(ctx, func(s *member.Settings) { change((*Settings)(s)) })
 }
 
-// SetSettings replaces all cluster settings, even those that s leaves at their zero value. It
-// rejects a call that would turn off both the autopilot and the retention of old revisions, because
-// the caller has probably forgotten to set these fields.
-//
-// Deprecated: use [Node.ChangeSettings].
-func (n *Node) SetSettings(ctx context.Context, s Settings) error {
-	if old := n.Settings(); old.Autopilot && old.Retention > 0 && !s.Autopilot && s.Retention == 0 && s.HistoryBytes == 0 {
-		return kv.Errorf(kv.InvalidArgument, "SetSettings replaces all settings, and would turn off the autopilot and the retention "+
-			"of old revisions; nothing was changed; use ChangeSettings")
-	}
-	return n.member.SetSettings(ctx, member.Settings(s))
-}
-
 // History returns the interface for reading the past changes of the cluster, with their time and
 // author, and for configuring how they are recorded. The recording is disabled by default; see
 // [EnableHistory].

@@ -20,10 +20,10 @@ func TestNodeMethods(t *testing.T) {
 		AccessTokens AddMember AddRole AddToken AddUser Admin Alarms Auth AuthRole AuthRoles AuthStatus Authorize
 		Autopilot Backup Bootstrap Can Capabilities ChangeReadRules ChangeSettings CheckPassword Close Compact Conditions CreateToken
 		DNSAddr Delete DeleteRole DeleteUser DisableAuth Done Downgrade EnableAuth EnsureRootToken Err Feed Figures
-		Follow Get Grant GrantPermission GrantRole History Identity Image KeepAlive Leases Leave Listen Members MemoryUsage
+		Follow Get Grant GrantPermission GrantRole History Identity KeepAlive Leases Leave Members MemoryUsage
 		MoveLeader Name Overview PeerScheme PromoteMember Put Range ReadRules Ready RemoveMember Responds Revoke
 		RevokeAccessToken RevokePermission RevokeRole RevokeToken SetAlarm SetAutopilot SetDowngrade SetPassword
-		SetSettings Settings Status Stop Subscribe TellLimit TellServed TimeToLive TokenCaller Txn UpdateMember User Users
+		Settings Status Stop Subscribe TimeToLive TokenCaller Txn UpdateMember User Users
 		Watch
 	`)
 	var got []string
@@ -58,9 +58,6 @@ func TestWrapperInheritsCapabilities(t *testing.T) {
 func TestOneSettingChangesNoOther(t *testing.T) {
 	n, ctx := openReady(t), t.Context()
 	want := n.Settings()
-	if err := n.SetSettings(ctx, concord.Settings{DeadAfter: time.Minute}); kv.CodeOf(err) != kv.InvalidArgument {
-		t.Errorf("SetSettings with one field: got %v, want a refusal", err)
-	}
 	var concurrent error
 	err := n.ChangeSettings(ctx, func(s *concord.Settings) {
 		s.DeadAfter = time.Hour

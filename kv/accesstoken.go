@@ -173,8 +173,7 @@ type NewAccessToken struct {
 	// Machine optionally names a host, and makes this token that host's root token. The token must
 	// then have the root role and no TTL.
 	//
-	// If the token already exists without a Machine, the request sets only this field. Clusters
-	// below feature level 3 ignore the field.
+	// If the token already exists without a Machine, the request sets only this field.
 	//
 	// Only the program that embeds the member may set Machine; a [Caller] gets [InvalidArgument].
 	Machine string

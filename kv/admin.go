@@ -57,11 +57,9 @@ type Autopilot struct {
 	// DeadAfter is the time without contact after which the leader replaces a member.
 	DeadAfter time.Duration
 	// RemoveAfter is how long a learner must be unreachable before the leader removes it; 0 means
-	// 72 hours. The leader always waits at least DeadAfter. The setting needs feature level 3;
-	// below that level, it is 0 and is ignored.
+	// 72 hours. The leader always waits at least DeadAfter.
 	RemoveAfter time.Duration
-	// LeaderZone is the zone to which the leader transfers the leadership, or empty. It needs
-	// feature level 3.
+	// LeaderZone is the zone to which the leader transfers the leadership, or empty.
 	LeaderZone string
 }
 

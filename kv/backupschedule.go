@@ -112,7 +112,7 @@ type StoredBackupSchedule struct {
 	// not use the directory.
 	//
 	// The field has two other uses:
-	//   - For an S3 destination, it can say that the provider is not AWS (since feature level 4).
+	//   - For an S3 destination, it can say that the provider is not AWS.
 	//   - After the restore of an encrypted backup, it ends with ".encrypted".
 	Marker string
 }

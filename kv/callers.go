@@ -97,8 +97,7 @@ type LeaseRules struct {
 	Protect bool
 }
 
-// CallerAdmin reports how much load each client causes, and sets limits for clients. Changing a
-// limit needs feature level 3.
+// CallerAdmin reports how much load each client causes, and sets limits for clients.
 type CallerAdmin interface {
 	// Callers reports the load that each caller causes. It requires the [ReadTelemetry] right, and
 	// works without a quorum.

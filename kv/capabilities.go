@@ -99,8 +99,8 @@ type Capabilities struct {
 	MemberLevel func() uint32
 	// Level reads and raises the feature level of the cluster.
 	Level LevelAdmin
-	// DemoteMember makes a voter a learner until [Cluster.PromoteMember] is called for it. It needs
-	// feature level 3, and fails if the other voters would have no majority.
+	// DemoteMember makes a voter a learner until [Cluster.PromoteMember] is called for it. It fails
+	// if the other voters would have no majority.
 	DemoteMember func(ctx context.Context, id MemberID) error
 	// AwaitMemberChanges waits until a majority of the voters has stored the membership changes
 	// that this member has applied. If that takes too long, it returns an error that matches

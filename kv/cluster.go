@@ -19,7 +19,7 @@ type Member struct {
 	// Zone is the failure domain of the member, such as a data center, or empty. NeverVote is true
 	// if the member was started with the option that excludes it from voting. Demoted is true if an
 	// operator has changed the member from a voter to a learner. The autopilot never promotes a
-	// member with NeverVote or Demoted. These fields need feature level 3.
+	// member with NeverVote or Demoted.
 	Zone      string `json:",omitempty"`
 	NeverVote bool   `json:",omitempty"`
 	Demoted   bool   `json:",omitempty"`

@@ -37,7 +37,7 @@ type Finding struct {
 	Evidence string `json:"evidence,omitempty" doc:"Further measurements, one per line."`
 	Command  string `json:"command,omitempty" doc:"The shell commands for the end of the next step, one per line."`
 	// If Headline is set, Problem includes the evidence, and Next the commands. Headline and Step
-	// are the same texts without them. Members of 0.6.0 send neither.
+	// are the same texts without them. Findings that 0.6.0 has stored have neither.
 	Headline string `json:"headline,omitempty" doc:"The problem without the evidence."`
 	Step     string `json:"step,omitempty" doc:"The next step without the commands."`
 }

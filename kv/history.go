@@ -36,10 +36,7 @@ type History interface {
 	HistoryStatus(ctx context.Context) (HistoryStatus, error)
 	// ChangeHistory applies the non-nil fields of c. The caller needs the right [ManageCluster].
 	//
-	// Enabling history raises the feature level of the cluster to 2, after which programs that
-	// support only feature level 1 cannot be members. Below feature level 2, a change that does not
-	// enable history returns [ErrHistoryDisabled]. If a member runs an older program, the error
-	// matches [ErrUnsupported] and names the member. Disabling history deletes the journals.
+	// Disabling history deletes the journals.
 	ChangeHistory(ctx context.Context, c HistoryChange) error
 	// Purge erases the recorded values of a key range (see [Range]) from the history on all
 	// members. Key names, times and authors remain, and the current data does not change. The

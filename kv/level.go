@@ -12,8 +12,8 @@ type ClusterLevel struct {
 	Supported uint32
 }
 
-// LevelAdmin reads and raises the feature level of a cluster. An upgrade of the members does not
-// raise it.
+// LevelAdmin reads and raises the feature level of a cluster. A cluster raises itself to level 5.
+// Only RaiseLevel sets a higher level, so that an upgrade can be undone.
 type LevelAdmin interface {
 	// Level returns the feature level of the cluster. The read is linearizable. Every authenticated
 	// caller may use it; see [AnyUser].

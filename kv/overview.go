@@ -46,7 +46,6 @@ type MemberOverview struct {
 	// voter for a majority, even if it still sends a [MemberReport].
 	Unacknowledged bool
 	// Fault is the reason why [MemberOverview.Unacknowledged] is true, such as "has a full disk".
-	// It is empty if the leader runs an older version that does not report the reason.
 	Fault string
 	// Unlinked contains the voters with which this member cannot exchange messages, although both
 	// they and this member are working.
@@ -108,8 +107,8 @@ func (m *MemberOverview) Label() string {
 // MemberReport is the report of a member about itself.
 type MemberReport struct {
 	Status
-	// Zone is the zone with which the member was started. It is available here even if the cluster
-	// is below feature level 3, where the member list stores no zones.
+	// Zone is the zone with which the member was started. The member list has it only after the
+	// member has published it.
 	Zone string `json:",omitempty"`
 	// UpTime is the time since the start of the member.
 	UpTime time.Duration

@@ -49,8 +49,7 @@ type QuotaChange struct {
 	MaxBytes, MaxKeys *int64
 }
 
-// QuotaAdmin manages quotas. Changes need feature level 3, and the caller must have the
-// [ManageCluster] right.
+// QuotaAdmin manages quotas. Changes need the [ManageCluster] right.
 type QuotaAdmin interface {
 	// Quotas returns the quotas, sorted by prefix. A caller without the right [ManageCluster] sees
 	// only the quotas of prefixes in which it has a permission. The read is linearizable.

@@ -50,8 +50,7 @@ type Schema struct {
 	//   - The keyword "format" is enforced for the formats listed in docs/reference/schemas.md.
 	//   - The prefix is limited to [MaxStrictKeys] and [MaxStrictBytes], including locks and jobs.
 	//
-	// Setting Strict needs feature level 4, and permission to read the whole prefix. It cannot be
-	// combined with Warn.
+	// Setting Strict needs permission to read the whole prefix. It cannot be combined with Warn.
 	Strict bool
 }
 
@@ -85,13 +84,13 @@ func (v Violation) String() string {
 // one put for each key under the schema's prefix.
 type SchemaCompiler func(Schema) (check func(*Op) *Violation, err error)
 
-// SchemaAdmin manages schemas. Changes need feature level 3 and the [ManageCluster] right. A caller
-// without ManageCluster sees a schema only if it has a permission for keys under the schema's
-// prefix. Reads are linearizable.
+// SchemaAdmin manages schemas. Changes need the [ManageCluster] right. A caller without
+// ManageCluster sees a schema only if it has a permission for keys under the schema's prefix. Reads
+// are linearizable.
 //
-// From feature level 4 on, each schema is stored in a key under [ReservedPrefix] + "schemas/". A
-// write permission within that prefix also allows changes to the schemas that it covers. A broader
-// one, such as for all keys, does not.
+// Each schema is stored in a key under [ReservedPrefix] + "schemas/". A write permission within
+// that prefix also allows changes to the schemas that it covers. A broader one, such as for all
+// keys, does not.
 type SchemaAdmin interface {
 	// Schemas returns the schemas without their documents, sorted by prefix.
 	Schemas(ctx context.Context) ([]Schema, error)

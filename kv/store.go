@@ -122,8 +122,8 @@ type LeaseResult struct {
 	Left time.Duration
 	// Keys contains the keys attached to the lease, in key order, if they were requested.
 	Keys [][]byte
-	// Creator is the [Caller.User] that created the lease. It is recorded from feature level 3 on.
-	// Only [Leaser.TimeToLive] on an embedded member returns it.
+	// Creator is the [Caller.User] that created the lease. Only [Leaser.TimeToLive] on an embedded
+	// member returns it. It is empty for a lease that was created below feature level 3.
 	Creator string
 }
 

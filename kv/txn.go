@@ -104,8 +104,7 @@ type Op struct {
 	// [KeyValue.Expires], an update does not postpone the expiry. If the time has passed, the store
 	// writes the key and then deletes it.
 	//
-	// The put also needs a TTL, which should be the time that remains. Clusters below feature level
-	// 5 store only a TTL, so the expiry can move by the duration of the request.
+	// The put also needs a TTL, which should be the time that remains.
 	Expires Time
 	// PrevKV requests the replaced or deleted keys, which [OpResult.Prev] then contains.
 	PrevKV bool

@@ -76,14 +76,11 @@ func (m *MemberOverview) CurrentZone() string {
 // The summary is also empty in three cases: the cluster serves no requests, its fault tolerance is
 // unknown, or voters cannot reach each other.
 func (o *Overview) Zones() (zones []Zone, summary string) {
-	members, level := make([]Member, len(o.Members)), uint32(0)
+	members := make([]Member, len(o.Members))
 	for i := range o.Members {
 		m := &o.Members[i]
 		members[i] = m.Member
 		members[i].Zone = m.CurrentZone()
-		if m.Report != nil {
-			level = max(level, m.Report.ClusterLevel)
-		}
 	}
 	zones = ZonesOf(members, func(i int) bool { return o.Members[i].votes() })
 	if h := o.Health(); zones == nil || !h.Serving() || h.Unknown || h.Up <= h.Voters/2 || len(o.brokenLinks(false)) > 0 {
@@ -100,9 +97,6 @@ func (o *Overview) Zones() (zones []Zone, summary string) {
 	summary = "survives the loss of any one zone"
 	if critical != nil {
 		summary = fmt.Sprintf("the loss of %s would stop the cluster", join(critical, "or"))
-	}
-	if level < 3 {
-		summary += "; the autopilot ignores zones below feature level 3"
 	}
 	return zones, summary
 }

@@ -54,7 +54,6 @@ type Config struct {
 
 	// Memory, in bytes.
 	MemoryLimit int64
-	Ballast     int64
 
 	// A cluster that discovers its members.
 	Cluster ClusterConfig
@@ -159,9 +158,6 @@ func (c *Config) validate() error {
 	if c.MemoryLimit != 0 && c.MemoryLimit < memlimit.Min {
 		return kv.Errorf(kv.InvalidArgument, "invalid memory limit of %d bytes: must be at least %d MiB, or 0 for no limit",
 			c.MemoryLimit, memlimit.Min>>20)
-	}
-	if c.Ballast < 0 {
-		return kv.Errorf(kv.InvalidArgument, "invalid ballast of %d bytes: must not be negative", c.Ballast)
 	}
 	if err := c.checkSingleStore(); err != nil {
 		return err

@@ -16,8 +16,8 @@ func (n *Node) heapBytes() int64 {
 	}
 	temporary := func() int64 { return n.ServerStats().ReservedBytes + n.machine.UploadBytes() }
 	// Clamp the result to 0. The heap size dates from the last garbage collection. It may not yet
-	// include the request buffers and the GC ballast that are subtracted here.
-	return max(0, n.heap.Needed(time.Now(), temporary)-n.cfg.Ballast)
+	// include the request buffers that are subtracted here.
+	return max(0, n.heap.Needed(time.Now(), temporary))
 }
 
 // hooks implements the functions of a member that only tests use.

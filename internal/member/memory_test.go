@@ -144,27 +144,6 @@ func TestInvalidMemoryLimit(t *testing.T) {
 	}
 }
 
-// TestBallast checks that the ballast of the process does not count as used memory.
-func TestBallast(t *testing.T) {
-	const size = 64 << 20
-	earlier := measureResources(t).heap // Earlier tests in virtual time can leave memory in use.
-	ballast := make([]byte, size)
-	runtime.GC() // updates the size of the heap
-	n := open(t, t.TempDir(), MemoryLimit(memlimit.Min), Ballast(earlier+size))
-	poll.Until(t, "the memory is measured", func() bool { _, used, _ := n.memory.Usage(); return used != 0 })
-	limit, used, full := n.memory.Usage()
-	if full {
-		t.Error("the memory is full")
-	}
-	if used > limit/2 {
-		t.Errorf("%d bytes are used, want at most half of the limit of %d bytes", used, limit)
-	}
-	runtime.KeepAlive(ballast)
-	if _, err := openWith(t.Context(), t.TempDir(), Ballast(-1)); kv.CodeOf(err) != kv.InvalidArgument {
-		t.Errorf("ballast of -1 bytes: %v, want code %v", err, kv.InvalidArgument)
-	}
-}
-
 // TestMemoryLimitEvents checks the events when the memory limit is reached, when a write is
 // rejected, and when memory is available again.
 func TestMemoryLimitEvents(t *testing.T) {

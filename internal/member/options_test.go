@@ -77,8 +77,6 @@ func NoMulticast() ClusterOption { return func(g *ClusterConfig) { g.NoMulticast
 
 func MemoryLimit(bytes int64) Option { return func(c *Config) { c.MemoryLimit = bytes } }
 
-func Ballast(bytes int64) Option { return func(c *Config) { c.Ballast = bytes } }
-
 func Observe(o observe.Observer) Option {
 	return func(c *Config) { c.Observers = append(c.Observers, o) }
 }

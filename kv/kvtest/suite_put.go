@@ -107,15 +107,12 @@ func putTTL(e *testEnv) {
 	e.equal("no deadline", e.get("b").Expires, kv.Time(0))
 }
 
-// putExpires also accepts a store that uses the TTL of the put, as those below feature level 5 do.
 func putExpires(e *testEnv) {
 	e.put("a", "1", kv.WithTTL(longTTL))
 	op := e.opPut("a", "2")
 	op.Expires, op.TTL = e.get("a").Expires, longTTL
-	res := e.txn(success(op))
-	if got, latest := e.get("a").Expires, res.Time.Add(longTTL); got < op.Expires || got > latest {
-		e.Errorf("the key expires at %d, want %d to %d", got, op.Expires, latest)
-	}
+	e.txn(success(op))
+	e.equal("deadline", e.get("a").Expires, op.Expires)
 	op.TTL = 0
 	e.rejects(kv.ErrInvalidTTL, success(op))
 	op.Expires, op.TTL = -1, longTTL

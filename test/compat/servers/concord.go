@@ -60,7 +60,8 @@ func Concord(tb testing.TB, members int, opts ...Option) *Cluster {
 		c.Endpoints = append(c.Endpoints, clients[i].Addr().String())
 	}
 	// By default, etcd never compacts because of age.
-	if err := nodes[0].SetSettings(startContext(tb), concord.Settings{Retention: 24 * time.Hour, HistoryBytes: 8 << 30}); err != nil {
+	keepRevisions := func(s *concord.Settings) { *s = concord.Settings{Retention: 24 * time.Hour, HistoryBytes: 8 << 30} }
+	if err := nodes[0].ChangeSettings(startContext(tb), keepRevisions); err != nil {
 		tb.Fatal(err)
 	}
 	c.dial(tb)
