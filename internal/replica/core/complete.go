@@ -12,12 +12,8 @@ import (
 //
 // The members exchange their progress in two fields that raft leaves unused. In a heartbeat
 // response, Commit is the commit index on the follower's disk. In a heartbeat, Index is
-// State.Complete of the leader. Both are at least 1; older versions of Concord send 0.
-
-// A follower with an older Concord version never confirms that it has stored the commit index on
-// disk. It starts that write after one heartbeat interval, and the leader assumes that it is done
-// after olderStoreTime intervals.
-const olderStoreTime = 3
+// State.Complete of the leader. Both are at least 1, because members of 0.8.0 take 0 for a sender
+// that does not report them.
 
 // addCompletion adds the progress of membership changes to m. A heartbeat gets the log index up to
 // which these changes are complete. A heartbeat response gets the commit index that the follower
@@ -31,30 +27,15 @@ func (c *Core) addCompletion(m *raftpb.Message) {
 }
 
 // recordStoredCommit records which commit index a follower has on its disk. m is the follower's
-// response to the heartbeat that this leader sent at the time sentAt.
-func (c *Core) recordStoredCommit(m *raftpb.Message, sentAt int64) {
-	if !c.leadsTerm(m.GetTerm()) {
-		return
-	}
-	p := c.peer(m.GetFrom())
-	if m.GetCommit() != 0 {
-		p.storedCommit = m.GetCommit()
-		return
-	}
-	// An older program does not report the index.
-	hadTime := sentAt-c.conf.setAt >= olderStoreTime*int64(c.options.HeartbeatInterval)
-	if hadTime && p.storedCommit < c.conf.index {
-		p.storedCommit = min(c.node.Status().Progress[m.GetFrom()].Match, c.conf.index)
+// response to a heartbeat.
+func (c *Core) recordStoredCommit(m *raftpb.Message) {
+	if c.leadsTerm(m.GetTerm()) {
+		c.peer(m.GetFrom()).storedCommit = m.GetCommit()
 	}
 }
 
 func (c *Core) recordCompletion(m *raftpb.Message) {
-	switch {
-	case m.GetIndex() != 0:
-		c.conf.complete = max(c.conf.complete, m.GetIndex())
-	case !c.conf.isJoint() && c.writes.durableCommit >= c.conf.index: // an older leader sends 0: rely on this member's disk
-		c.conf.complete = max(c.conf.complete, c.conf.index)
-	}
+	c.conf.complete = max(c.conf.complete, m.GetIndex())
 }
 
 // updateCompletion sets State.Complete.

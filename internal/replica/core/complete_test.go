@@ -83,45 +83,19 @@ func TestCompleteChangeSurvivesPowerLoss(t *testing.T) {
 	}
 }
 
-func TestChangeCompletesWithOlderFollower(t *testing.T) {
-	t.Parallel()
-	s, leader, followers := newIdleCluster(t, 3)
-	older, c := followers[0], leader.core
-	index := leader.appendChange(MemberChange{RemoveMember, followers[1].id})
-	s.runUntil("the follower has acknowledged the entry", func() bool {
-		return c.state.Applied >= index && c.node.Status().Progress[older.id].Match >= index
-	})
-	older.crash()
-	for heartbeats := range olderStoreTime + 1 {
-		if c.state.Complete >= index {
-			t.Fatalf("the change is complete after %d heartbeats", heartbeats)
-		}
-		response := &raftpb.Message{Type: raftpb.MsgHeartbeatResp.Enum(), From: &older.id, To: &leader.id, Term: new(c.state.Term)}
-		header := raftHeader{kind: wireHeartbeatResp, sentAt: uint64(s.now)}
-		leader.step(Input{Kind: InputMessage, Peer: older.id, Payload: encodeRaft(header, response)})
-		s.run(c.options.HeartbeatInterval)
-	}
-	if c.state.Complete < index {
-		t.Error("the change is not complete")
-	}
-}
-
-// A follower reports its commit index to a new leader, and returns to an older program before it
-// has acknowledged an entry.
-func TestStoredCommitCountsAfterDowngrade(t *testing.T) {
+// A follower can report its commit index to a new leader before it has acknowledged an entry.
+func TestCompletionNeedsStoredCommitsOfAMajority(t *testing.T) {
 	t.Parallel()
 	s := newSimulation(t, 1, 5, Options{})
 	s.lossless = true
 	c := s.members[0].core
 	s.runUntil("the first member leads", c.isLeader)
-	c.Step(Input{Kind: InputTick, Now: s.now + olderStoreTime*int64(c.options.HeartbeatInterval)})
 	respond := func(from, stored uint64) (complete bool) {
 		m := &raftpb.Message{Type: raftpb.MsgHeartbeatResp.Enum(), From: &from, To: &c.id, Term: new(c.state.Term), Commit: &stored}
 		c.Step(Input{Kind: InputMessage, Peer: from, Payload: encodeRaft(raftHeader{kind: wireHeartbeatResp, sentAt: uint64(c.now)}, m)})
 		return c.Take().State.Complete >= c.conf.index
 	}
-	respond(2, c.conf.index)
-	if respond(2, 0) {
+	if respond(2, c.conf.index) {
 		t.Error("the configuration is complete with two of five voters")
 	}
 	if !respond(3, c.conf.index) {

@@ -302,8 +302,8 @@ func (c *Core) retryLeaveJoint() {
 // isLosingVote reports whether this leader has appended, but not yet applied, a configuration
 // change that removes or demotes the leader itself. The leader must then append no commands: voters
 // that miss the commit of the change still need its vote, and it would refuse that vote if its log
-// were longer than theirs. This matters for voters with an older version of Concord, which do not
-// learn the commit index from a refused vote; see addAppliedEntry.
+// were longer than theirs. They could then elect a leader only after they have learned the commit
+// index from that refusal; see addAppliedEntry.
 func (c *Core) isLosingVote() bool { return c.conf.takesOwnVote && c.state.Applied < c.conf.lastChange }
 
 // checkProposedChange detects that raft has refused a proposed configuration change, and fails that

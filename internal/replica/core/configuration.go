@@ -20,7 +20,6 @@ type configuration struct {
 	voters  quorum.JointConfig
 	members []uint64 // voters and learners, sorted
 	index   uint64   // of the change or the snapshot that contains this configuration
-	setAt   int64    // when this member switched to it
 	// complete is a log index up to which all membership changes are known to be finished and
 	// durable; see [State.Complete]. It can be higher than the applied index.
 	complete uint64
@@ -59,7 +58,6 @@ func (f *configuration) set(cs *raftpb.ConfState) {
 func (c *Core) setConfiguration(cs *raftpb.ConfState, index uint64) {
 	c.conf.set(cs)
 	c.conf.index = index
-	c.conf.setAt = c.now
 }
 
 func (f *configuration) roster() detector.Roster {

@@ -90,8 +90,7 @@ func (c *Core) setMemory(m Memory) {
 func (c *Core) snapshotRefused(size int64) {
 	leader := c.state.Leader
 	leaderAnnouncesSize := leader != raft.None && leader != c.id && c.peer(leader).memory.size != 0
-	// A leader that does not announce its data size runs an older Concord version. It would never
-	// send a smaller snapshot, so do not pause to wait for one.
+	// The pause ends when the announced size fits, so it needs an announcement.
 	if !leaderAnnouncesSize {
 		return
 	}

@@ -24,7 +24,7 @@ func asFitting(in Input) Input {
 	return in
 }
 
-// A leader of version 0.5.0 sends entries and snapshots to a paused voter that it needs.
+// A leader sends entries and snapshots until it has learned of the pause.
 func TestPausedMemberStoresNothing(t *testing.T) {
 	t.Parallel()
 	c, _, snapshot := twoSnapshots(t)
@@ -120,7 +120,7 @@ func TestOlderSnapshotWhilePaused(t *testing.T) {
 	}
 }
 
-// An older program announces no size, and sends no snapshot that would end a pause.
+// Without an announced size, nothing would end a pause.
 func TestNoPauseUnderOlderLeader(t *testing.T) {
 	t.Parallel()
 	c := newLimitedFollower(t)

@@ -79,7 +79,7 @@ func (c *Core) Peers() (p Peers) {
 		}
 		peer := c.describePeer(id, &pr, workingVoters)
 		isWorkingVoter := peer.Fault == detector.NoFault && !pr.IsLearner
-		hasConfiguration := d.AppliedBy(id) >= c.conf.index || d.IsOlderProgram(id) // an older program reports no index
+		hasConfiguration := d.AppliedBy(id) >= c.conf.index
 		if isWorkingVoter && !hasConfiguration {
 			p.Settled = false
 		}

@@ -77,22 +77,16 @@ func TestOnlyWorkingVotersMustApplyChangeToSettleIt(t *testing.T) {
 	for name, test := range map[string]struct {
 		peer  int
 		fault detector.Fault
-		older bool
 		want  bool
 	}{
 		"working voter": {peer: 0},
 		"failed voter":  {peer: 0, fault: detector.FaultFull, want: true},
-		"older program": {peer: 0, older: true, want: true},
 		"learner":       {peer: 2, want: true},
 	} {
 		s := newSoloLeader(t, 3, 1, Options{})
 		p := s.played[test.peer]
 		p.appliesUpTo, p.condition.Fault = s.conf.index-1, test.fault
 		s.run(time.Second)
-		if test.older { // it sends no health messages
-			p.silent = true
-			s.run(3*time.Second, func() { s.playResponses(p) })
-		}
 		if got := s.Peers().Settled; got != test.want {
 			t.Errorf("%s without the change: Settled is %t, want %t", name, got, test.want)
 		}

@@ -331,8 +331,7 @@ func (s *State) HasVote(id uint64) bool {
 // FailedAsLeader reports whether this member has a stalled disk or has recently lost the
 // leadership. Pass the current time on the clock of Input.Now.
 //
-// Each member tracks its own failures. The leader may not know of them if it has restarted or runs
-// an older Concord version.
+// Each member tracks its own failures. The leader may not know of them if it has restarted.
 func (s *State) FailedAsLeader(now int64) bool { return s.DiskStalled || now < s.LeadAfter }
 
 // Role is a member's role in Raft.

@@ -66,7 +66,7 @@ func (c *Core) stepMessage(m *raftpb.Message, header raftHeader) error {
 			if c.state.LostIndex != 0 {
 				return nil
 			}
-			// No commit may depend on a paused member. A leader of version 0.5.0 would try that.
+			// No commit may depend on a paused member.
 			if c.state.Paused {
 				return nil
 			}
@@ -81,7 +81,7 @@ func (c *Core) stepMessage(m *raftpb.Message, header raftHeader) error {
 		c.state.Campaign = "the previous leader has handed over"
 	case raftpb.MsgHeartbeatResp:
 		c.heartbeatRespReceived(m, header)
-		c.recordStoredCommit(m, int64(header.sentAt))
+		c.recordStoredCommit(m)
 		c.recordAck(m)
 		if c.leadsTerm(m.GetTerm()) && c.takesNoEntries(m.GetFrom()) {
 			c.stepRationed(m)

@@ -11,7 +11,7 @@ import (
 //
 // A candidate therefore states its last applied entry in its requests. A member without a vote
 // sends no requests, and states it in its refusals. Both use fields that raft leaves unused: Commit
-// is the index of the entry, and RejectHint is its term. Older versions of Concord ignore them.
+// is the index of the entry, and RejectHint is its term.
 
 // addAppliedEntry adds the index and term of the last applied entry to a vote message. This lets
 // the receiver learn that a membership change is committed, even without a leader.

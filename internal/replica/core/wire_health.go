@@ -12,7 +12,7 @@ import (
 // Each voter exchanges one message per channel with each other member, twice per election timeout:
 // a notice on Control, a ping on Append, and a probe on Bulk. Only the probe is larger than a
 // packet, because a stalled Bulk channel delays no urgent messages. All three are encoded as a
-// forwardMessage with the term 0, which older versions of Concord ignore. v is a uvarint.
+// forwardMessage with the term 0. v is a uvarint.
 //
 //	notice  0 u64 | 1 u64 | condition u64 | applied index u64 | memory u64
 //	probe   0 u64 | 2 u64 | 0 u64 | 0 u64 | number of reports u64 | report… | padding
@@ -47,8 +47,7 @@ type noticeMessage struct {
 	condition detector.Condition
 	applied   uint64
 	// memory is the size of the sender's state machine in bytes. A member that is paused for lack
-	// of memory instead sends the largest size for which it has room. Older versions of Concord
-	// send 0.
+	// of memory instead sends the largest size for which it has room.
 	memory uint64
 }
 

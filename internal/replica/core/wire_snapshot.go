@@ -31,8 +31,7 @@ func encodeSizes(s SnapshotInfo) []byte {
 	return binary.AppendUvarint(b, uint64(s.Memory))
 }
 
-// announcedSizes returns the fields Size and Memory from a MsgSnap. Both are 0 if the sender runs
-// an older version of Concord.
+// announcedSizes returns the fields Size and Memory from a MsgSnap. Both are 0 if it has none.
 func announcedSizes(m *raftpb.Message) SnapshotInfo {
 	size, n := binary.Uvarint(m.GetContext())
 	if n <= 0 {

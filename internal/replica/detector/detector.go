@@ -257,8 +257,6 @@ func (d *Detector) DepartureOf(id uint64) Departure {
 	switch {
 	case id == d.ID:
 		return d.self.departure
-	case d.IsOlderProgram(id):
-		return Staying
 	case p.noticeAt+d.timeouts(1) > p.report.At: // prefer the direct notice, unless a relayed report is much newer
 		return p.notice.Departure
 	default:

@@ -22,7 +22,6 @@ type detectorMember struct {
 	stored, applied uint64
 
 	crashed                               bool
-	olderProgram                          bool // sends no notices, pings or probes
 	storesNothing, appliesNothing, paused bool
 	writeTakes                            time.Duration
 }
@@ -81,7 +80,7 @@ func (n *detectorNetwork) step(m *detectorMember) {
 	}
 	m.ObserveWrite(m.writeTakes)
 	facts := OwnFacts{Leader: 1, IsLeader: m == leader, Applied: m.applied, Commit: n.commit, LastIndex: n.commit, Paused: m.paused}
-	if m.olderProgram || !m.StartCheck() || !m.Check(facts) {
+	if !m.StartCheck() || !m.Check(facts) {
 		return
 	}
 	probe, _ := m.NextProbes()
@@ -135,7 +134,6 @@ func TestDetectorFindsFaults(t *testing.T) {
 		{"no acknowledgements", func(n *network) { n.member(3).storesNothing = true }, soon, FaultLog, 0},
 		{"no link between the followers", func(n *network) { n.cut(2, 3) }, late, NoFault, 0},
 		{"announced stop", func(n *network) { n.member(3).SetDeparture(Stopping) }, detectorStep, NoFault, 0},
-		{"older program", func(n *network) { n.member(3).olderProgram = true }, late, NoFault, 1},
 		{"no majority stores entries", func(n *network) {
 			n.member(2).storesNothing = true
 			n.member(3).storesNothing = true

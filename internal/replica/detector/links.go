@@ -7,20 +7,6 @@ import "slices"
 // Members do not relay entries or commands, so a client can write only through a member that has a
 // link to the leader.
 
-// IsOlderProgram reports whether a member seems to run a Concord version before 0.4.0, which sends
-// no health reports. The detector assumes that such a member's connections work, so that it does
-// not look faulty during an upgrade.
-func (d *Detector) IsOlderProgram(id uint64) bool {
-	p := d.peer(id)
-	if id == d.ID || !d.Responds(id) {
-		return false
-	}
-	// An older Concord version keeps sending messages, but none about its health. So compare the
-	// time of the member's last message with that of its last health message.
-	lastEvidence := max(p.noticeAt, p.report.At)
-	return d.contacts[id].at-lastEvidence >= d.timeouts(WorkLimit)
-}
-
 // reportOf returns the latest health report that a member has created. It returns nil if that
 // report is missing or older than two election timeouts ([WorkLimit]).
 func (d *Detector) reportOf(id uint64) *Report {
@@ -33,16 +19,12 @@ func (d *Detector) reportOf(id uint64) *Report {
 	return nil
 }
 
-// Linked reports whether the members a and b can send large messages to each other. It assumes that
-// they can if one of them runs an older version of Concord.
+// Linked reports whether the members a and b can send large messages to each other.
 func (d *Detector) Linked(a, b uint64) bool {
 	if a == b {
 		return true
 	}
-	if d.reportsReceipt(a, b) && d.reportsReceipt(b, a) {
-		return true
-	}
-	return d.IsOlderProgram(a) || d.IsOlderProgram(b)
+	return d.reportsReceipt(a, b) && d.reportsReceipt(b, a)
 }
 
 // reportsReceipt reports whether one member (receiver) has recently stated that it receives the
@@ -178,10 +160,8 @@ func (d *Detector) GradeOf(id uint64) Grade {
 // reportsNoFault reports whether a member says that it is healthy. This can be true even if its
 // connection to this member is broken.
 func (d *Detector) reportsNoFault(id uint64) bool {
-	if r := d.reportOf(id); r != nil && r.Fault == NoFault {
-		return true
-	}
-	return d.IsOlderProgram(id)
+	r := d.reportOf(id)
+	return r != nil && r.Fault == NoFault
 }
 
 // ReportsRoom reports whether a member says that it has the memory and disk space for more data.

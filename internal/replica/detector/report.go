@@ -10,8 +10,7 @@ type Condition struct {
 	// Busy means that a recent log write of the member was slow, or that the member is still
 	// receiving a large message from the leader and accepts that as an [excuse].
 	Busy bool
-	// Room means that the member has the memory and disk space for more data. Older versions of
-	// Concord never set this field.
+	// Room means that the member has the memory and disk space for more data.
 	Room bool
 	// Paused is core.State.Paused.
 	Paused bool
