@@ -43,9 +43,8 @@ func Zone(name string) Option { return func(c *config) { c.Zone = name } }
 
 // NeverVote keeps the member a learner, for example in a distant region. It can join an existing
 // cluster, but cannot form one. If the member is already a voter, the autopilot promotes a learner
-// in its place and demotes the member. The option needs feature level 3; otherwise [Open] or
-// [Node.Err] returns [kv.ErrLevelTooLow]. The member runs no health checks of services, unless it
-// is the only voter, as after a recovery.
+// in its place and demotes the member. The member runs no health checks of services, unless it is
+// the only voter, as after a recovery.
 func NeverVote() Option { return func(c *config) { c.NeverVote = true } }
 
 // ClientAddrs sets the addresses at which this program serves clients. They are
@@ -105,12 +104,6 @@ func AutoCompaction(how Compaction) Option {
 // All members that form the cluster need the option. It has no effect on a cluster that exists; use
 // [Node.History] to enable history there, and to change the limits.
 func EnableHistory() Option { return func(c *config) { c.History = true } }
-
-// InitialLevel limits the feature level of a new cluster, so that older versions of Concord can
-// join it. The default is [FeatureLevel], and [EnableHistory] needs at least 2. The option has no
-// effect on an existing cluster; use [kv.Capabilities.Level] to raise the feature level of such a
-// cluster.
-func InitialLevel(level uint32) Option { return func(c *config) { c.InitialLevel = level } }
 
 // Observe registers functions that the member calls for its events. It can be used
 // several times. The functions are called synchronously and must return immediately;
@@ -180,7 +173,7 @@ func NewSecret() string { return secret.New() }
 func Rejoin() Option { return func(c *config) { c.Rejoin = true } }
 
 // Heal lets a member discard damaged or outdated data and rejoin automatically, as 'concord serve'
-// does. A member heals at most once per day. Healing needs feature level 4.
+// does. A member heals at most once per day.
 //
 // Unlike with [Rejoin], [Open] first checks that nothing would be lost:
 //   - The other voters must have a leader.

@@ -20,17 +20,15 @@ type Settings struct {
 	Autopilot bool
 	// Voters is the number of voters that autopilot maintains; it must be odd. The default, 0,
 	// derives it from the cluster's initial size: 3 for up to 4 members, 5 for 5 or 6, 7 for 7 or
-	// 8, and so on. Below feature level 3, the default is at most 5.
+	// 8, and so on.
 	Voters int
 	// DeadAfter is how long a member must be unreachable before autopilot may replace it. The
 	// value must be in whole milliseconds and at least 1s. 0 means the default, 5 minutes.
 	DeadAfter time.Duration
 	// RemoveAfter is how long a learner must be unreachable before autopilot removes it, at least
-	// 1s. 0 means the default, 72 hours. It needs feature level 3; at lower levels, DeadAfter
-	// applies.
+	// 1s. 0 means the default, 72 hours.
 	RemoveAfter time.Duration
-	// LeaderZone is the [Zone] to which autopilot transfers the leadership. It needs feature
-	// level 3.
+	// LeaderZone is the [Zone] to which autopilot transfers the leadership.
 	LeaderZone string
 }
 

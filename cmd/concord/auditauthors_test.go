@@ -139,7 +139,7 @@ func TestAuditHasAVerifiedAuthorForEachRoute(t *testing.T) {
 		audited(s, at, r.action, "token:"+author, func() { s.run(0, "", "", args...) })
 	}
 
-	n := concordtest.Start(t, 1, concord.EnableHistory(), concord.InitialLevel(3)).Node(0)
+	n := concordtest.Start(t, 1, concord.EnableHistory()).Node(0)
 	populate(t, n)
 	addr, stop := startServer(t, n)
 	defer stop()
@@ -147,5 +147,4 @@ func TestAuditHasAVerifiedAuthorForEachRoute(t *testing.T) {
 	_, err := n.SetAlarm(t.Context(), kv.Alarm{Member: n.Status().Member, Type: kv.AlarmNoSpace}, true)
 	s.check(err)
 	audited(s, at, "alarm clear", "token:", func() { s.run(0, "", "", append([]string{"alarm", "clear"}, at...)...) })
-	audited(s, at, "settings change", "token:", func() { s.run(0, "", "", append([]string{"cluster", "level", "--raise"}, at...)...) })
 }

@@ -238,24 +238,6 @@ func TestRotateKeysAfterTheft(t *testing.T) {
 	n1.root(3, "belongs to the machine", "token", "revoke", "--machine", "nosuch")
 }
 
-// TestRotateKeysAfterUpgrade uses tokens that record neither their machine nor their creator.
-func TestRotateKeysAfterUpgrade(t *testing.T) {
-	need.Long(t)
-	s := newSite(t)
-	n1, n2, n3 := s.machine("n1"), s.machine("n2"), s.machine("n3")
-	n1.start(append([]string{"CONCORD_NO_HISTORY=true"}, n1.initArgs()...)).await("Started n1")
-	token := n1.root(0, "", "cluster", "invite", "--machines", "3")
-	n2.start(n2.joinArgs(token)).await("n2 joined")
-	n3.start(n3.joinArgs(token)).await("3 of 3 voters")
-	n1.root(0, "Revoked its tokens: machine-n3\n.*do not record whether n3 has created them: join-", "cluster", "remove", "n3")
-	n1.root(4, "needs feature level 3.*cluster level --raise", "cluster", "rotate-keys", "--now")
-	n1.root(0, "", "cluster", "level", "--raise")
-	n1.root(0, `Revoked the tokens join-\S+ machine-n2, root\n`, "cluster", "rotate-keys", "--now")
-	for _, m := range []*siteMachine{n1, n2} {
-		m.root(0, "OK", "put", "a", "1")
-	}
-}
-
 func TestRemoveKeepsLastRootToken(t *testing.T) {
 	need.Long(t)
 	s := newSite(t)

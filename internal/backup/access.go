@@ -28,9 +28,8 @@ type Access struct {
 	revoked []string // the keys of package revokedkey
 
 	// These fields describe the [State] that the data comes from: the time of its replicated clock,
-	// its feature level and its revision.
+	// and its revision.
 	time     kv.Time
-	level    uint32
 	revision kv.Revision
 }
 
@@ -42,7 +41,6 @@ func (s *State) Access() (Access, error) {
 	status := s.machine.Status()
 	a.time = status.Time
 	a.revision = status.Revision
-	a.level = s.machine.ClusterLevel()
 	prefix := []byte(revokedkey.Prefix)
 	view := s.machine.View()
 	defer view.Close()
@@ -75,7 +73,6 @@ func (a Access) WithoutCredentials() Access {
 func (a Access) WithUnseen(former, selected, first Access) (_ Access, added []string) {
 	wasRevoked := func(id kv.TokenID) bool { return slices.Contains(a.revoked, revokedkey.Of(id)) }
 	a.tables, added = a.tables.WithUnseen(former.tables.Shifted(a.time-former.time), wasRevoked, selected.tables, first.tables)
-	a.level = max(a.level, former.level)
 	return a, added
 }
 
@@ -90,16 +87,14 @@ func (a Access) Continues(earlier Access) bool {
 	return a.revision > minClock && knowsCredential
 }
 
+// RaiseLevel raises the state to the feature level at which members serve. Call it before
+// [State.TakeAccess] and [State.EndAccess], because a snapshot of a lower level omits limits,
+// issuers and retired keys. Do not call [State.Apply] afterwards.
+func (s *State) RaiseLevel() error { return s.machine.RaiseOffline() }
+
 // TakeAccess replaces the users, roles, tokens, JWT issuers and login rules in s with the given
 // ones. Do not call [State.Apply] afterwards.
-func (s *State) TakeAccess(newest Access) error {
-	if level := s.machine.ClusterLevel(); newest.level > level { // the snapshot would omit limits and suspensions
-		return kv.Errorf(kv.FailedPrecondition, "the newest access needs feature level %d, but the restored state has level %d",
-			newest.level, level)
-	}
-	s.machine.ReplaceAccess(newest.tables, newest.time)
-	return nil
-}
+func (s *State) TakeAccess(newest Access) { s.machine.ReplaceAccess(newest.tables, newest.time) }
 
 // Lacks lists the credentials and permissions that newest has but s lacks, with one line of text
 // per credential or role. It omits expired tokens, and the tokens of the machines on which the

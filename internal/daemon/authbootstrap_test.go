@@ -40,17 +40,16 @@ func TestRootTokenFileRevivesNoToken(t *testing.T) {
 		label string
 		role  string
 		ttl   time.Duration
-		level uint32
 		// inFile is true if the member has started with the token while it was valid.
 		inFile, revoked, keysDeleted bool
 	}{
-		"revoked with a TTL": {role: kv.RootName, ttl: time.Hour, level: 4, revoked: true},
-		"expired":            {role: kv.RootName, ttl: time.Second, level: 4},
-		"expired at level 3": {role: kv.RootName, ttl: time.Second, level: 3, inFile: true},
-		"join-ci, revoked":   {label: "join-ci", role: kv.RootName, ttl: time.Hour, level: 4, revoked: true},
-		"join-ci, expired":   {label: "join-ci", role: kv.RootName, ttl: time.Second, level: 4},
-		"not root":           {role: kv.BackupRole, level: 4, inFile: true, revoked: true},
-		"keys deleted":       {role: kv.RootName, level: 4, inFile: true, revoked: true, keysDeleted: true},
+		"revoked with a TTL":  {role: kv.RootName, ttl: time.Hour, revoked: true},
+		"expired":             {role: kv.RootName, ttl: time.Second},
+		"expired in the file": {role: kv.RootName, ttl: time.Second, inFile: true},
+		"join-ci, revoked":    {label: "join-ci", role: kv.RootName, ttl: time.Hour, revoked: true},
+		"join-ci, expired":    {label: "join-ci", role: kv.RootName, ttl: time.Second},
+		"not root":            {role: kv.BackupRole, inFile: true, revoked: true},
+		"keys deleted":        {role: kv.RootName, inFile: true, revoked: true, keysDeleted: true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			must := func(_ any, err error) {
@@ -59,7 +58,7 @@ func TestRootTokenFileRevivesNoToken(t *testing.T) {
 					t.Fatalf("%s: %v", name, err)
 				}
 			}
-			ctx, node := t.Context(), concordtest.Start(t, 1, concord.InitialLevel(c.level)).Node(0)
+			ctx, node := t.Context(), concordtest.Start(t, 1).Node(0)
 			s := &Settings{Env: "prod", DataDir: t.TempDir()}
 			s.Auth.RootTokenFile = filepath.Join(t.TempDir(), "token")
 			worksAfterStart := func(secret string) bool {

@@ -29,7 +29,7 @@ type Settings struct {
 	ClientAddr string   `set:"client-addr" usage:"address on which the member listens for clients (default 127.0.0.1:2379)"`
 	Advertise  []string `set:"client-advertise" usage:"addresses at which clients connect to this member, as HOST:PORT (default: the address of --client-addr, or the addresses of this machine; if --tls-cert does not contain them, its name for this machine)"`
 	Insecure   bool     `set:"insecure" usage:"permit connections without TLS on addresses other than loopback; others in the network can then read all data, including tokens"`
-	NoHistory  bool     `set:"no-history" usage:"form a new cluster without history, at feature level 1; 'concord cluster history' changes the history of a cluster that exists"`
+	NoHistory  bool     `set:"no-history" usage:"form a new cluster without history; 'concord cluster history' changes the history of a cluster that exists"`
 	Placement  Placement
 	Peers      peerSettings
 	Timing     timingSettings
@@ -268,9 +268,7 @@ func (s *Settings) nodeOptions(log *slog.Logger) ([]concord.Option, error) {
 		concord.Name(s.Name), concord.Logger(log), concord.Limits(s.limits()),
 		concord.Timing(s.Timing.Heartbeat, s.Timing.ElectionTimeout), concord.SlowRequests(s.Log.Slow), concord.ServeConflict(),
 	}
-	if s.NoHistory {
-		opts = append(opts, concord.InitialLevel(1))
-	} else {
+	if !s.NoHistory {
 		opts = append(opts, concord.EnableHistory())
 	}
 	opts = append(opts, concord.Heal())

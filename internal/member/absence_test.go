@@ -31,85 +31,49 @@ func (c *testCluster) waitEntry(id kv.MemberID, ok func(kv.Member) bool) {
 	})
 }
 
-// A member that the autopilot has removed joins again without the option Rejoin, at each feature
-// level.
+// A member that the autopilot has removed joins again without the option Rejoin.
 func TestAbsentMemberJoinsAgain(t *testing.T) {
 	need.Long(t)
 	virtualTime(t, func(t *testing.T) {
-		for _, level := range []uint32{1, machine.Level3} {
-			c := newTestCluster(t, 1, fastElections(), func(c *Config) { c.InitialLevel = level })
-			c.openAll()
-			old := c.nodes[c.openNew()].id
-			c.close(1)
-			c.changeSettings(0, func(s *Settings) {
-				s.DeadAfter = time.Second
-				if level == machine.Level3 {
-					s.RemoveAfter = time.Second
-				}
-			})
-			c.waitEntry(old, func(m kv.Member) bool { return m.ID == 0 })
-			c.changeSettings(0, func(s *Settings) { s.DeadAfter = time.Minute })
-			c.start(1)
-			c.waitFor(func() error {
-				if err := c.nodes[1].Err(); !errors.Is(err, ErrRemovedWhileAbsent) {
-					return fmt.Errorf("level %d: error %v, want %v", level, err, ErrRemovedWhileAbsent)
-				}
-				return nil
-			})
-			c.close(1)
-			c.open(1)
-			c.waitEntry(c.nodes[1].id, func(m kv.Member) bool { return m.Name == "n2" && m.ID != old })
-		}
-	})
-}
-
-// An absent learner with an older program does not prevent a higher level. Below level 3, NeverVote
-// is refused.
-func TestRaiseLevelWithAbsentLearner(t *testing.T) {
-	virtualTime(t, func(t *testing.T) {
-		c := newTestCluster(t, 1, fastElections(), func(c *Config) { c.InitialLevel = 1 })
+		c := newTestCluster(t, 1, fastElections())
 		c.openAll()
-		c.waitEntry(c.nodes[0].id, func(m kv.Member) bool { return m.Level == machine.ProgramLevel })
-		id := c.nodes[c.openNew()].id
+		old := c.nodes[c.openNew()].id
 		c.close(1)
-		neverVote := func(c *Config) { c.NeverVote, c.Zone = true, "far" }
-		if _, err := openWith(t.Context(), t.TempDir(), c.options(1, neverVote)...); !errors.Is(err, kv.ErrLevelTooLow) {
-			t.Errorf("join with NeverVote at level 1: %v, want %v", err, kv.ErrLevelTooLow)
-		}
-		c.start(1, neverVote)
+		c.changeSettings(0, func(s *Settings) { s.DeadAfter, s.RemoveAfter = time.Second, time.Second })
+		c.waitEntry(old, func(m kv.Member) bool { return m.ID == 0 })
+		c.changeSettings(0, func(s *Settings) { s.DeadAfter = time.Minute })
+		c.start(1)
 		c.waitFor(func() error {
-			if err := c.nodes[1].Err(); !errors.Is(err, kv.ErrLevelTooLow) {
-				return fmt.Errorf("start with NeverVote at level 1: %v, want %v", err, kv.ErrLevelTooLow)
+			if err := c.nodes[1].Err(); !errors.Is(err, ErrRemovedWhileAbsent) {
+				return fmt.Errorf("error %v, want %v", err, ErrRemovedWhileAbsent)
 			}
 			return nil
 		})
 		c.close(1)
-		if err := c.nodes[0].UpdateMember(t.Context(), kv.Member{ID: id, Level: 2, Version: Version}); err != nil {
+		c.open(1)
+		c.waitEntry(c.nodes[1].id, func(m kv.Member) bool { return m.Name == "n2" && m.ID != old })
+	})
+}
+
+// An absent learner with an older program does not prevent a higher level.
+func TestRaiseLevelWithAbsentLearner(t *testing.T) {
+	virtualTime(t, func(t *testing.T) {
+		c := newTestCluster(t, 1, fastElections(), func(c *Config) { c.Hooks.InitialLevel = machine.ServingLevel }, withLevel(nextLevel))
+		c.openAll()
+		c.waitEntry(c.nodes[0].id, func(m kv.Member) bool { return m.Level == nextLevel })
+		id := c.nodes[c.openNew()].id
+		c.close(1)
+		neverVote := func(c *Config) { c.NeverVote, c.Zone = true, "far" }
+		if err := c.nodes[0].UpdateMember(t.Context(), kv.Member{ID: id, Level: machine.ServingLevel, Version: Version}); err != nil {
 			t.Fatal(err)
 		}
-		c.waitFor(func() error { return c.nodes[0].levelAdmin().RaiseLevel(t.Context(), machine.Level3) })
+		c.waitFor(func() error { return c.nodes[0].levelAdmin().RaiseLevel(t.Context(), nextLevel) })
 		c.dirs[1] = t.TempDir()
 		c.open(1, neverVote)
 		c.waitEntry(c.nodes[1].id, func(m kv.Member) bool { return m.NeverVote && m.Learner && m.Zone == "far" })
 		c.waitLearner(1)
 		if err := c.nodes[0].PromoteMember(t.Context(), c.nodes[1].id); kv.CodeOf(err) != kv.FailedPrecondition {
 			t.Errorf("promote a member with NeverVote: %v, want code %v", err, kv.FailedPrecondition)
-		}
-	})
-}
-
-// A higher level does not take the votes that an operator has given.
-func TestRaiseLevelKeepsVoters(t *testing.T) {
-	virtualTime(t, func(t *testing.T) {
-		c := newTestCluster(t, 3, fastElections(), func(c *Config) { c.InitialLevel = 1 })
-		c.openAll()
-		for range 2 {
-			id := c.nodes[c.openNew()].id
-			c.waitFor(func() error { return c.nodes[0].PromoteMember(t.Context(), id) })
-		}
-		c.waitFor(func() error { return c.nodes[0].levelAdmin().RaiseLevel(t.Context(), machine.Level3) })
-		if got := c.nodes[0].machine.VoterTarget(); got != 5 {
-			t.Errorf("the autopilot maintains %d voters, want 5", got)
 		}
 	})
 }

@@ -42,10 +42,7 @@ func (n *Node) admitMember(ctx context.Context, r joinRequest) (membersResponse,
 	if n.machine.Removed(m.ID) {
 		return membersResponse{}, kv.Errorf(kv.NotFound, "member ID %v was removed, and cannot be used again: %w", m.ID, kv.ErrMemberNotFound)
 	}
-	m, err := n.NewEntry(m)
-	if err != nil {
-		return membersResponse{}, err
-	}
+	m = n.NewEntry(m)
 	if changes := n.admissionChanges(m); len(changes) > 0 {
 		if err := n.ChangeMembers(ctx, changes...); err != nil {
 			return membersResponse{}, err

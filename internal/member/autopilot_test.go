@@ -241,44 +241,47 @@ func TestAutopilotSettings(t *testing.T) {
 	}
 }
 
-// TestRollingUpgrade upgrades three members, one after the other. The cluster level rises when
-// history is enabled, and an older program can then neither start nor join.
+// nextLevel is the feature level of a future program.
+const nextLevel = machine.ProgramLevel + 1
+
+// TestRollingUpgrade upgrades three members, one after the other. The cluster level rises only on
+// request, and an older program can then neither start nor join.
 func TestRollingUpgrade(t *testing.T) {
 	need.Long(t)
 	virtualTime(t, func(t *testing.T) {
-		c := newTestCluster(t, 3, fastElections(), withLevel(1))
+		c := newTestCluster(t, 3, fastElections())
 		c.openAll()
-		enable := kv.HistoryChange{Enabled: new(true)}
+		raise := func() error { return c.nodes[0].levelAdmin().RaiseLevel(t.Context(), nextLevel) }
 		for i := range c.nodes {
 			if i == len(c.nodes)-1 {
-				if err := c.nodes[0].History().ChangeHistory(t.Context(), enable); !errors.Is(err, kv.ErrUnsupported) || !strings.Contains(err.Error(), `"n3"`) {
-					t.Errorf("enable history before the last upgrade: %v, want an error that names n3", err)
+				if err := raise(); !errors.Is(err, kv.ErrUnsupported) || !strings.Contains(err.Error(), `"n3"`) {
+					t.Errorf("raise before the last upgrade: %v, want an error that names n3", err)
 				}
 			}
-			c.waitLevel(1)
+			c.waitLevel(machine.ProgramLevel)
 			c.close(i)
-			c.open(i, withLevel(2))
+			c.open(i, withLevel(nextLevel))
 			c.waitFor(func() error { // until the member list contains the new level
 				for _, m := range c.nodes[0].machine.Members() {
-					if m.ID == c.nodes[i].id && m.Level == 2 && m.Version == Version {
+					if m.ID == c.nodes[i].id && m.Level == nextLevel && m.Version == Version {
 						return nil
 					}
 				}
-				return fmt.Errorf("members %+v, want level 2 and version %s for %s", c.nodes[0].machine.Members(), Version, c.name(i))
+				return fmt.Errorf("members %+v, want the next level and version %s for %s", c.nodes[0].machine.Members(), Version, c.name(i))
 			})
 		}
-		c.waitLevel(1)
-		if err := c.nodes[0].History().ChangeHistory(t.Context(), enable); err != nil {
+		c.waitLevel(machine.ProgramLevel)
+		if err := raise(); err != nil {
 			t.Fatal(err)
 		}
-		c.waitLevel(2)
+		c.waitLevel(nextLevel)
 		unknown := func(dst []byte) []byte { return append(dst, 250, 0) }
 		if _, err := c.nodes[1].path.Write(t.Context(), unknown); !errors.Is(err, kv.ErrUnsupported) {
 			t.Errorf("proposal of an unknown command: %v, want %v", err, kv.ErrUnsupported)
 		}
 		c.close(2)
 		checkOldProgram(c, 2)
-		c.open(2, withLevel(2))
+		c.open(2, withLevel(nextLevel))
 		c.waitVoters(0, 1, 2)
 	})
 }
@@ -296,29 +299,29 @@ func (c *testCluster) waitLevel(want uint32) {
 	})
 }
 
-// checkOldProgram opens the closed member i with a program that supports only level 1, first with
-// its data and then without. The cluster has level 2.
+// checkOldProgram opens the closed member i with today's program, first with its data and then
+// without. The cluster has the next level.
 func checkOldProgram(c *testCluster, i int) {
 	t := c.t
 	t.Helper()
-	n, err := openWith(t.Context(), c.dirs[i], c.options(i, withLevel(1))...)
+	n, err := openWith(t.Context(), c.dirs[i], c.options(i)...)
 	if err == nil { // the snapshot of the member can be older than the cluster level
 		<-n.Done()
 		err = errors.Join(n.Err(), n.Close())
 	}
 	if levelErr, ok := errors.AsType[*machine.LevelError](err); !ok {
 		t.Errorf("start of an older program: %v, want a LevelError", err)
-	} else if want := (machine.LevelError{Cluster: 2, Program: 1}); *levelErr != want {
+	} else if want := (machine.LevelError{Cluster: nextLevel, Program: machine.ProgramLevel}); *levelErr != want {
 		t.Errorf("start of an older program: %+v, want %+v", *levelErr, want)
 	}
 	if err := os.RemoveAll(c.dirs[i]); err != nil {
 		t.Fatal(err)
 	}
-	n, err = openWith(t.Context(), c.dirs[i], c.options(i, withLevel(1), Rejoin())...)
+	n, err = openWith(t.Context(), c.dirs[i], c.options(i, Rejoin())...)
 	if err == nil {
 		t.Fatalf("an older program has joined the cluster; close: %v", n.Close())
 	}
-	if want := "the cluster has feature level 2"; !strings.Contains(err.Error(), want) {
+	if want := fmt.Sprint("the cluster has feature level ", nextLevel); !strings.Contains(err.Error(), want) {
 		t.Errorf("error %q does not contain %q", err, want)
 	}
 }

@@ -110,8 +110,8 @@ func (n *Node) newBootstrapper(store *bootstrapStore, h *peerHandler) (*bootstra
 	if n.contacts != nil {
 		set.Lineage = n.contacts.Lineage()
 	}
-	set.History = n.cfg.History && n.cfg.level() >= machine.HistoryLevel
-	set.Level = min(cmp.Or(n.cfg.InitialLevel, n.cfg.level()), n.cfg.level())
+	set.History = n.cfg.History
+	set.Level = cmp.Or(n.cfg.Hooks.InitialLevel, n.cfg.level())
 	if g := &n.cfg.Cluster; g.Name != "" {
 		set.ClusterName = g.Name
 		set.Expect = g.Size

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/cluster/discovery"
-	"github.com/concord-kv/concord/internal/member/membership"
 	"github.com/concord-kv/concord/internal/member/memlimit"
 	"github.com/concord-kv/concord/internal/member/testhooks"
 	"github.com/concord-kv/concord/internal/replica"
@@ -36,7 +35,6 @@ type Config struct {
 	LeaveOnClose    bool
 	ServeConflict   bool
 	History         bool
-	InitialLevel    uint32
 	Compaction      *Compaction // nil: the cluster settings apply
 	CompileSchema   kv.SchemaCompiler
 	PeerTLS         TLSConfig
@@ -110,6 +108,10 @@ type Hooks struct {
 	Heap func() int64
 	// Level, if not 0, replaces [machine.ProgramLevel], the highest feature level of this program.
 	Level uint32
+	// Version, if not empty, replaces the constant Version.
+	Version string
+	// InitialLevel, if not 0, makes a new cluster form at this feature level, as with an old release.
+	InitialLevel uint32
 	// WrapMachine lets a test replace the state machine by one that computes wrong results.
 	WrapMachine func(replica.Machine) replica.Machine
 	// WrapTransport lets a test observe the messages that the replica sends.
@@ -126,6 +128,14 @@ const (
 )
 
 func (c *Config) level() uint32 { return cmp.Or(c.Hooks.Level, machine.ProgramLevel) }
+
+// servingLevel returns the feature level from which the member serves clients.
+func (c *Config) servingLevel() uint32 { return min(machine.ServingLevel, c.level()) }
+
+func (c *Config) version() string { return cmp.Or(c.Hooks.Version, Version) }
+
+// hasDoctor reports whether the member diagnoses itself. It cannot on a simulated disk or network.
+func (c *Config) hasDoctor() bool { return c.Hooks.Files == vfs.OS() && c.Hooks.Dial == nil }
 
 // hasPeers reports whether the cluster has other members, or can get other members later.
 func (c *Config) hasPeers() bool { return c.Peers != nil || c.Cluster.Name != "" }
@@ -299,10 +309,10 @@ func validatePlacement(c *Config) error {
 	switch {
 	case !c.NeverVote:
 	case !c.hasPeers():
-		return kv.Errorf(kv.InvalidArgument, "%s needs other members: set a cluster name or a list of peers", membership.NeverVoteFeature)
+		return kv.Errorf(kv.InvalidArgument, "a member that never votes needs other members: set a cluster name or a list of peers")
 	case c.OperatorManaged:
-		return kv.Errorf(kv.InvalidArgument, "%s needs the autopilot: with manual member management, add it as a learner",
-			membership.NeverVoteFeature)
+		return kv.Errorf(kv.InvalidArgument,
+			"a member that never votes needs the autopilot: with manual member management, add it as a learner")
 	}
 	return kv.CheckZone(c.Zone)
 }

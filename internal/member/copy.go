@@ -138,11 +138,8 @@ func (n *Node) isOriginal(ctx context.Context, addr string) bool {
 		if len(n.machine.Members()) <= 1 {
 			return false
 		}
-		var r reports.StatusResponse
-		if err := n.askAtStart(ctx, addr, reports.StatusRequest{Status: true}, &r); err != nil || r.Status == nil {
-			return false
-		}
-		return r.Status.Report.Member == n.id && r.Status.Report.Cluster == n.machine.Cluster()
+		r := n.reportAt(ctx, addr)
+		return r != nil && r.Member == n.id && r.Cluster == n.machine.Cluster()
 	}
 	card := n.cardAt(ctx, addr)
 	if card == nil {
@@ -175,6 +172,15 @@ func (n *Node) cardAt(ctx context.Context, addr string) *contacts.Card {
 		return nil
 	}
 	return r.Card
+}
+
+// reportAt asks the member at addr for its status. It returns nil if no member responds.
+func (n *Node) reportAt(ctx context.Context, addr string) *kv.MemberReport {
+	var r reports.StatusResponse
+	if err := n.askAtStart(ctx, addr, reports.StatusRequest{Status: true}, &r); err != nil || r.Status == nil {
+		return nil
+	}
+	return &r.Status.Report
 }
 
 // successorRuns reports whether a successor of this member is running: a process that has rejoined
@@ -212,6 +218,16 @@ func (s *startup) successorRuns(ctx context.Context, next memberfile.File) (bool
 // storedAddrs returns the peer addresses of a member from the newest readable snapshot that lists
 // it, or nil.
 func (n *Node) storedAddrs(id kv.MemberID) []string {
+	for _, m := range n.storedMembers(id) {
+		if m.ID == id {
+			return m.PeerAddrs
+		}
+	}
+	return nil
+}
+
+// storedMembers returns the members of the newest readable snapshot that lists id, or nil.
+func (n *Node) storedMembers(id kv.MemberID) []kv.Member {
 	snapshots, err := snapshot.Open(n.cfg.Hooks.Files, filepath.Join(n.cfg.Dir, "snap"), snapshot.Options{})
 	if err != nil {
 		return nil
@@ -225,10 +241,8 @@ func (n *Node) storedAddrs(id kv.MemberID) []string {
 		}
 		members, _ := decoder.SnapshotMembers(r) // after an error, an older snapshot is tried
 		_ = r.Close()                            // nothing was written
-		for _, m := range members {
-			if m.ID == id {
-				return m.PeerAddrs
-			}
+		if slices.ContainsFunc(members, func(m kv.Member) bool { return m.ID == id }) {
+			return members
 		}
 	}
 	return nil

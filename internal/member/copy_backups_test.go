@@ -89,10 +89,9 @@ func TestCopyOfNamespacePausesItsBackups(t *testing.T) {
 	}
 }
 
-// A higher feature level cannot be undone, and would not help.
-func TestMissingSchedulerIsReportedBeforeTheLevel(t *testing.T) {
+func TestMissingSchedulerIsReported(t *testing.T) {
 	virtualTime(t, func(t *testing.T) {
-		n := open(t, t.TempDir(), withLevel(2))
+		n := open(t, t.TempDir())
 		err := n.Backups.ChangeBackupSchedule(t.Context(), kv.BackupScheduleChange{})
 		if err == nil || !strings.Contains(kv.NextStep(err), "creates no scheduled backups") {
 			t.Errorf("got %v, want an error about the program", err)

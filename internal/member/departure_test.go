@@ -31,15 +31,14 @@ func TestDepartingVotersHandOverTheirVotes(t *testing.T) {
 	t.Parallel()
 	for name, tc := range map[string]struct {
 		voters int
-		level  uint32
 		leave  bool
 	}{
-		"three stop": {3, 0, false}, "three leave": {3, 0, true},
-		"one stops": {1, 0, false}, "one leaves": {1, 0, true}, "one leaves at level 1": {1, 1, true},
+		"three stop": {3, false}, "three leave": {3, true},
+		"one stops": {1, false}, "one leaves": {1, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			virtualTime(t, func(t *testing.T) {
-				c := newTestCluster(t, tc.voters, func(c *Config) { c.InitialLevel = tc.level })
+				c := newTestCluster(t, tc.voters)
 				c.openAll()
 				c.put(0, "before")
 				var heirs []int

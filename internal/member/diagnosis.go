@@ -16,7 +16,7 @@ func (n *Node) newDoctor() *doctor.Doctor {
 		ID: n.id, Name: n.cfg.Name, Dir: n.absoluteDir(), ElectionTimeout: n.cfg.ElectionTimeout, SlowRequest: n.cfg.SlowRequests,
 		Machine: n.machine, Transport: n.transport, Reports: n.Reporter, Access: n.Access, Watches: n.watches, Events: n.events,
 		Peers: n.peerClient(), Log: n.log, Store: localReader{Node: n}, Attempts: n.attempts, OperatorManaged: n.cfg.OperatorManaged,
-		HasPeerList: n.cfg.Cluster.Name == "", PeerAddr: n.listenAddr(),
+		HasPeerList: n.cfg.Cluster.Name == "", PeerAddr: n.listenAddr(), Version: n.cfg.version(),
 		Autopilot: func() []string { return n.LastDecision().Explanation },
 		GossipAddr: func(id kv.MemberID) string {
 			if n.discovery == nil {

@@ -91,12 +91,11 @@ func TestMemberWithoutIdentityTellsWhy(t *testing.T) {
 func TestHealingKeepsDataThatMayBeNeeded(t *testing.T) {
 	need.Long(t)
 	virtualTime(t, func(t *testing.T) {
-		c := newTestCluster(t, 3, fastElections(), withHealing, func(c *Config) { c.InitialLevel = 3 })
+		c := newTestCluster(t, 3, fastElections(), withHealing)
 		c.openAll()
 		c.put(2, "k")
 		c.close(2)
 		c.damageLog(2)
-		c.refusesStart(2, "feature level 4")
 		c.close(1)
 		c.refusesStart(2, "no other member with a leader")
 	})

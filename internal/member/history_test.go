@@ -204,21 +204,21 @@ func checkHistoryDenied(t *testing.T, n *Node, as func(user string) context.Cont
 func TestHistoryIsOffUntilEnabled(t *testing.T) {
 	t.Parallel()
 	ctx, dir := t.Context(), t.TempDir()
-	if err := open(t, dir, func(c *Config) { c.InitialLevel = 1 }).Close(); err != nil {
+	if err := open(t, dir).Close(); err != nil {
 		t.Fatal(err)
 	}
 	n := open(t, dir, withHistory()) // the cluster exists already
 	h := n.History()
 	_, recordsErr := h.Records(ctx, kv.HistoryQuery{})
 	_, purgeErr := h.Purge(ctx, []byte("a"), nil)
-	for _, err := range []error{recordsErr, purgeErr, h.ChangeHistory(ctx, kv.HistoryChange{MaxAge: new(time.Hour)})} {
+	for _, err := range []error{recordsErr, purgeErr} {
 		if !errors.Is(err, kv.ErrHistoryDisabled) {
 			t.Errorf("got %v, want %v", err, kv.ErrHistoryDisabled)
 		}
 	}
 	err := h.ChangeHistory(ctx, kv.HistoryChange{Enabled: new(true), MaxBytes: new(int64(1))})
-	if level := n.Status().ClusterLevel; kv.CodeOf(err) != kv.InvalidArgument || level != 1 {
-		t.Errorf("invalid settings: error %v and cluster level %d", err, level)
+	if enabled := n.machine.History().Enabled; kv.CodeOf(err) != kv.InvalidArgument || enabled {
+		t.Errorf("invalid settings: error %v and history %t", err, enabled)
 	}
 	waitPublished(t, n)
 	if err := h.ChangeHistory(ctx, kv.HistoryChange{Enabled: new(true), AddExclude: []string{"b", "a", "b"}}); err != nil {
@@ -226,8 +226,8 @@ func TestHistoryIsOffUntilEnabled(t *testing.T) {
 	}
 	status := succeeds[kv.HistoryStatus](t)(h.HistoryStatus(ctx))
 	want := kv.HistorySettings{Enabled: true, MaxAge: kv.DefaultHistoryAge, MaxBytes: kv.DefaultHistoryBytes, Exclude: []string{"a", "b"}}
-	if !reflect.DeepEqual(status.HistorySettings, want) || status.Started.IsZero() || n.Status().ClusterLevel != 2 {
-		t.Errorf("status %+v, want %+v at level 2", status, want)
+	if !reflect.DeepEqual(status.HistorySettings, want) || status.Started.IsZero() {
+		t.Errorf("status %+v, want %+v", status, want)
 	}
 	succeeds[kv.PutResult](t)(n.Put(ctx, "temporary", "", kv.WithTTL(time.Millisecond)))
 	for batch, err := range n.Watch(ctx, kv.WatchRequest{Key: []byte("temporary"), Start: 2, NoPut: true}) {
@@ -253,13 +253,13 @@ func TestNewClusterNeedsAllMembersForHistory(t *testing.T) {
 	virtualTime(t, func(t *testing.T) {
 		c := newTestCluster(t, 2, fastElections(), withHistory(), func(c *Config) {
 			if c.Name == "n2" {
-				c.Hooks.Level = 1
+				c.History = false
 			}
 		})
 		c.openAll()
 		for _, n := range c.nodes {
-			if n.machine.History().Enabled || n.machine.ClusterLevel() != 1 {
-				t.Errorf("%s has history or level %d, although a member has level 1", n.Name(), n.machine.ClusterLevel())
+			if n.machine.History().Enabled || n.machine.ClusterLevel() != FeatureLevel {
+				t.Errorf("%s has history or the level %d, want the newest level without history", n.Name(), n.machine.ClusterLevel())
 			}
 		}
 	})

@@ -23,10 +23,6 @@ func (n *Node) join(ctx context.Context, id memberfile.File, h *peerHandler, add
 	self.ID = kv.MemberID(id.ID)
 	self.Zone = n.cfg.Zone
 	self.NeverVote = n.cfg.NeverVote
-	var request any = joinRequest{Member: self}
-	if self.NeverVote {
-		request = neverVoteRequest{Member: self}
-	}
 	var response joinResponse
 	var found *bootstrap.Status
 	joinAt := func(addr string) (err error) {
@@ -37,14 +33,14 @@ func (n *Node) join(ctx context.Context, id memberfile.File, h *peerHandler, add
 		if err := n.checkMayJoin(id, found); err != nil {
 			return err
 		}
-		return n.callPeer(ctx, addr, request, &response)
+		if err := n.checkReleaseAt(ctx, addr); err != nil {
+			return err
+		}
+		return n.callPeer(ctx, addr, joinRequest{Member: self}, &response)
 	}
 	err := n.callAny(ctx, joinAt, append(addrs, id.RejoinAt...), kv.Unsupported, kv.NotFound)
 	if kv.CodeOf(err) == kv.NotFound {
 		return id, n.replaceUnusedID(id, err)
-	}
-	if self.NeverVote && kv.CodeOf(err) == kv.Unsupported {
-		return id, kv.Errorf(kv.FailedPrecondition, "cannot join as %s: %v: %w", membership.NeverVoteFeature, err, kv.ErrLevelTooLow)
 	}
 	if err == nil && len(response.Recoveries) > 0 {
 		err = memberfile.SaveBranches(n.cfg.Hooks.Files, n.cfg.Dir, memberfile.Branches{Recoveries: response.Recoveries})
@@ -142,7 +138,12 @@ func (n *Node) claimMembership(ctx context.Context, id memberfile.File) (memberf
 		n.transport = n.newTransport(id, nil, nil) // for calls only
 		self := kv.Member{ID: kv.MemberID(id.ID), Name: n.cfg.Name, PeerAddrs: []string{n.cfg.Peers[n.cfg.Name]}}
 		var response membersResponse
-		claimAt := func(addr string) error { return n.callPeer(ctx, addr, claimRequest{Member: self}, &response) }
+		claimAt := func(addr string) error {
+			if err := n.checkReleaseAt(ctx, addr); err != nil {
+				return err
+			}
+			return n.callPeer(ctx, addr, claimRequest{Member: self}, &response)
+		}
 		err := n.callAny(ctx, claimAt, nil, kv.FailedPrecondition, kv.InvalidArgument, kv.Unsupported)
 		n.transport = nil
 		if err != nil {

@@ -27,7 +27,7 @@ func (l leader) ClusterTime() kv.Time { return kv.Time(l.replica.Leadership().Ti
 // ProposeAsLeader proposes a command if this member is the leader in the given Raft term, and
 // returns the result of the command.
 func (l leader) ProposeAsLeader(ctx context.Context, term kv.Term, command []byte) (any, error) {
-	return l.path.ProposeAsLeader(ctx, term, command, writepath.DuringConflict|writepath.DuringQuarantine|writepath.WithoutResources)
+	return l.path.ProposeAsLeader(ctx, term, command, writepath.Always)
 }
 
 // leaderTasks returns the background loops that act only while this member is the leader. They
@@ -52,7 +52,7 @@ func (n *Node) leaderTasks() []func(context.Context) error {
 
 // wallClock returns the wall-clock time that the leader writes into new log entries, in
 // milliseconds since 1970. It returns 0 if the feature level is below [machine.HistoryLevel],
-// because a member may then be unable to decode entries with that time.
+// because a log of that level must stay readable for the program that has written it.
 func (n *Node) wallClock() int64 {
 	if n.machine.ClusterLevel() < machine.HistoryLevel {
 		return 0

@@ -10,7 +10,7 @@ import (
 
 // registerTxn replicates a transaction that registers service instances. If one of them is
 // disabled, the same transaction marks it as down. This cannot be left to the client: etcd clients
-// and older programs do not know that the instance is disabled.
+// do not know that the instance is disabled.
 func (n *Node) registerTxn(ctx context.Context, c *events.Call, t *kv.Txn, size int64) (kv.TxnResult, error) {
 	if err := n.path.Barrier(ctx, kv.Strong); err != nil {
 		return kv.TxnResult{}, err

@@ -85,7 +85,7 @@ func (n *Node) isFullAndNeeded() bool {
 		return false
 	}
 	s := n.replica.Status()
-	isVoter := n.Status().Role != kv.LearnerRole // older programs would also reject puts for a full learner
+	isVoter := n.Status().Role != kv.LearnerRole
 	return isVoter && !s.Paused && !s.OthersHaveRoom
 }
 
@@ -129,13 +129,11 @@ func (n *Node) reportMemory(ctx context.Context, to kv.Member) {
 }
 
 // setPeerMemory records whether another member has reached its memory limit, which makes this
-// member reject writes. The report comes from that member or from a leader of version 0.5.0. Two
-// kinds of members do not cause rejections. One is a learner, because it must not stop the writes
-// of the cluster. The other is a voter that can pause itself for lack of memory, if a majority of
-// the voters has free memory. Such a voter has just started, and will pause when it learns of that
-// majority.
+// member reject writes. Two kinds of members do not cause rejections. One is a learner, because it
+// must not stop the writes of the cluster. The other is a voter, if a majority of the voters has
+// free memory. Such a voter has just started, and will pause when it learns of that majority.
 func (n *Node) setPeerMemory(_ context.Context, r memoryRequest) (emptyResponse, error) {
-	willPause := r.Memory.CanPause && n.replica.HasRoomWithout(uint64(r.Memory.Member))
+	willPause := n.replica.HasRoomWithout(uint64(r.Memory.Member))
 	for _, m := range n.machine.Members() {
 		if m.ID != r.Memory.Member || m.ID == n.id {
 			continue

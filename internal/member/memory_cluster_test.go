@@ -460,10 +460,5 @@ func TestRestartOfFullVoterRejectsNoPuts(t *testing.T) {
 		if got := c.nodes[0].machine.CompactRevision(); got != compacted {
 			t.Errorf("the history was compacted to revision %d, want %d", got, compacted)
 		}
-
-		olderProgram := memoryRequest{memoryReport{Member: c.nodes[2].id, Full: true}}
-		succeeds[emptyResponse](t)(c.nodes[0].setPeerMemory(t.Context(), olderProgram))
-		_, err := c.nodes[0].Put(t.Context(), "a", "b")
-		checkErr(t, "put after the report of a voter that cannot pause", err, kv.ErrNoMemory)
 	})
 }

@@ -95,7 +95,6 @@ type Node struct {
 	conflicts  conflicts
 	secretFile atomic.Pointer[string] // replaces Config.Cluster.SecretFile after a replacement of the keys
 	claims     claims
-	lastWrite  atomic.Pointer[writeSample] // see runTxnWithTTLs
 
 	// snapshotAddrs are this member's own peer addresses, as its newest snapshot records them. Once
 	// the member has started, only publishMember uses this field.

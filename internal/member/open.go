@@ -12,7 +12,6 @@ import (
 	"github.com/concord-kv/concord/internal/member/testhooks"
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
-	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/internal/sys/logqueue"
 	"github.com/concord-kv/concord/kv"
 )
@@ -95,8 +94,7 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 		}
 	}()
 
-	// 1. Lock the data directory and inspect it. This step reads neither the Raft log nor the
-	//    snapshots.
+	// 1. Lock the data directory and inspect it. This step changes no data.
 	responded := reportIfDiskHangs(ctx, cfg)
 	s, err := n.inspect(peers)
 	responded()
@@ -107,6 +105,9 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 		return nil, err
 	}
 	if err := n.checkNoCopy(s.facts.File); err != nil {
+		return nil, err
+	}
+	if err := n.checkPeerReleases(ctx, s.facts.File); err != nil {
 		return nil, err
 	}
 
@@ -243,18 +244,19 @@ func (n *Node) awaitReplay(ctx context.Context) {
 	// Wait until the whole log is applied. After a crash, the commit index on disk may not cover
 	// all acknowledged writes.
 	_ = n.replica.WaitApplied(ctx, n.wal.LastIndex())
+	_ = n.path.AwaitLevel(ctx) // the data of an old release
 }
 
 // commonLoops returns the background loops that every member runs, whether it is standalone or has
 // peers. It also sets n.closing.repair, which repairs damaged files at shutdown.
 func (n *Node) commonLoops() []func(context.Context) error {
 	loops := append(n.leaderTasks(), n.runReplica, n.SampleStats, n.watchDiskSpace, n.limitDiskUse, n.watchMemory,
-		n.publishMember, n.PublishPlacement, n.followSettings, n.journal.Write, n.journal.Maintain,
+		n.raiseLevel, n.publishMember, n.PublishPlacement, n.followSettings, n.journal.Write, n.journal.Maintain,
 		n.watchQuarantine, n.ReportStatus, n.watches.Run, n.contactLoop(), n.endWhenSecretIsRetired)
 	if n.transport == nil {
 		loops = append(loops, n.warnWithoutPeers)
 	}
-	if n.cfg.Hooks.Files == vfs.OS() && n.cfg.Hooks.Dial == nil { // the doctor cannot examine a simulated disk or network
+	if n.cfg.hasDoctor() {
 		loops = append(loops, n.doctor.Run)
 	}
 	checks, repair := n.integrityLoops()

@@ -25,6 +25,7 @@ import (
 func (n *Node) newPath() *writepath.Path {
 	return writepath.New(writepath.Host{
 		ID: n.id, Done: n.done, Machine: n.machine, WAL: n.wal, Events: n.events, Log: n.log,
+		Level: n.cfg.servingLevel(), LevelTimeout: peercall.Timeout(n.cfg.ElectionTimeout),
 		Conflict: n.conflictError, OnStop: n.watches.Wake,
 		// Access and Reporter need the path, so they do not exist yet.
 		Caller: func(ctx context.Context) *kv.Caller { return n.Caller(ctx) },
@@ -47,7 +48,7 @@ func (n *Node) newAccess() *access.Access {
 
 func (n *Node) newReporter(cluster kv.ClusterID) *reports.Reporter {
 	return reports.New(reports.Host{
-		ID: n.id, Cluster: cluster, Name: n.cfg.Name, Zone: n.cfg.Zone, Dir: n.cfg.Dir, Version: Version, Node: n.cfg.Host.PodNode,
+		ID: n.id, Cluster: cluster, Name: n.cfg.Name, Zone: n.cfg.Zone, Dir: n.cfg.Dir, Version: n.cfg.version(), Node: n.cfg.Host.PodNode,
 		OperatorManaged: n.cfg.OperatorManaged, ElectionTimeout: n.cfg.ElectionTimeout, Done: n.done,
 		Machine: n.machine, Replica: n.replica, Transport: n.transport, WAL: n.wal, Memory: n.memory,
 		Events: n.events, Counters: n.counters, Watches: n.watches, Peers: n.peerClient(),
@@ -143,7 +144,8 @@ func (n *Node) integrityLoops() (loops []func(context.Context) error, beforeStop
 
 func (n *Node) levelAdmin() *levels.Admin {
 	return &levels.Admin{
-		Machine: n.machine, Path: n.path, Authorize: n.Authorize, RemoveIfAbsent: n.RemoveIfAbsent, ElectionTimeout: n.cfg.ElectionTimeout,
+		Machine: n.machine, Path: n.path, Authorize: n.Authorize, RemoveIfAbsent: n.RemoveIfAbsent,
+		ElectionTimeout: n.cfg.ElectionTimeout, ProgramLevel: n.cfg.level(),
 	}
 }
 
@@ -183,9 +185,8 @@ func (n *Node) journalHost() journaling.Host {
 		ID: n.id, Dir: n.cfg.Dir, Files: n.cfg.Hooks.Files, Limits: n.cfg.Limits, Log: n.log, WAL: n.wal, Done: n.done,
 		Path: n.path, Caller: n.Caller, Authorize: n.Authorize, PeerAddrs: n.peerAddrs, CallAddr: n.callPeer,
 		CallLimit: n.callLimit, ElectionTimeout: n.cfg.ElectionTimeout,
-		RaiseLevel: func(ctx context.Context, level uint32) error { return n.levelAdmin().RaiseLevel(ctx, level) },
-		Leader:     func() kv.MemberID { return kv.MemberID(n.replica.Status().Leader) },
-		Failed:     func(ctx context.Context, err error) { n.events.Failed(ctx, 0, err) },
+		Leader: func() kv.MemberID { return kv.MemberID(n.replica.Status().Leader) },
+		Failed: func(ctx context.Context, err error) { n.events.Failed(ctx, 0, err) },
 		CallMember: func(ctx context.Context, m kv.Member, r journaling.Request) (*journaling.Response, error) {
 			return peercall.Member(ctx, n.peerClient(), m, r, func(r *journaling.Response) kv.MemberID { return r.Member })
 		},

@@ -28,17 +28,14 @@ const (
 )
 
 // A request to another member is a JSON object. The name of its first field identifies the request
-// type. The field "sender" is a [contacts.Sender]. Older Concord versions omit it, as do processes
-// that have no cluster yet. The response contains either the fields of the response type or an
-// error.
+// type. The field "sender" is a [contacts.Sender]. Processes that have no cluster yet omit it. The
+// response contains either the fields of the response type or an error.
 type (
 	// joinRequest requests that the receiver adds a new member as a learner.
 	joinRequest struct {
 		Member kv.Member `json:"join"`
 	}
-	// neverVoteRequest replaces a joinRequest for a member that must never vote. It is a separate
-	// request type so that an older version of Concord rejects it. Such a version would silently
-	// ignore the field NeverVote of a joinRequest.
+	// neverVoteRequest is the joinRequest that members of 0.8.0 send if they never vote.
 	neverVoteRequest struct {
 		Member kv.Member `json:"join-never-vote"`
 	}
@@ -58,7 +55,7 @@ type (
 		Cluster kv.ClusterID `json:"cluster,string,omitempty"`
 		Members []kv.Member  `json:"members,omitempty"`
 		// Unapplied contains the updates of members that are only in the log. It is set for a
-		// membersRequest, except by releases up to 0.5.0.
+		// membersRequest.
 		Unapplied []kv.Member `json:"unapplied,omitempty"`
 	}
 	joinResponse struct {
@@ -74,17 +71,16 @@ type (
 	memoryReport struct {
 		Member kv.MemberID `json:"member,string"`
 		Full   bool        `json:"full"`
-		Limit  int64       `json:"limit,omitempty"` // in bytes; older programs omit it
-		// CanPause is true if the member can stop applying entries while it is out of memory, so
-		// that a majority with free memory can keep writing. Older Concord versions cannot do this.
+		Limit  int64       `json:"limit,omitempty"` // in bytes
+		// CanPause is always true. Members of 0.8.0 would otherwise reject puts for a member that is
+		// about to pause.
 		CanPause bool `json:"can_pause,omitempty"`
 	}
 
 	hashesRequest struct {
 		Indexes []kv.Index `json:"hashes"`
 		// The leader sets Differing to the receiver's member ID to tell it that its data differs
-		// from the majority's. Indexes[0] is then the log index of the mismatch. Older versions of
-		// Concord ignore this field.
+		// from the majority's. Indexes[0] is then the log index of the mismatch.
 		Differing kv.MemberID `json:"differing,string,omitempty"`
 	}
 	hashesResponse struct {
@@ -179,7 +175,7 @@ func (n *Node) isFromOtherHistory(request map[string]json.RawMessage) bool {
 		return false
 	}
 	var sender contacts.Sender
-	if err := json.Unmarshal(request["sender"], &sender); err != nil { // an older program, or a process without a cluster
+	if err := json.Unmarshal(request["sender"], &sender); err != nil { // a process without a cluster
 		return false
 	}
 	return n.histories.Excludes(sender, n.knownMembers())

@@ -141,7 +141,7 @@ func (n *Node) deadLearnersAt(entry kv.Member) (dead []kv.Member) {
 // memberEntry returns the entry of this member for the member list. Its peer address is the one
 // that the other members use, which can differ from the listen address.
 func (n *Node) memberEntry() kv.Member {
-	m := kv.Member{ID: n.id, Name: n.cfg.Name, ClientAddrs: n.cfg.ClientAddrs, Version: Version, Level: n.cfg.level()}
+	m := kv.Member{ID: n.id, Name: n.cfg.Name, ClientAddrs: n.cfg.ClientAddrs, Version: n.cfg.version(), Level: n.cfg.level()}
 	if addr := cmp.Or(n.cfg.Peers[n.cfg.Name], n.cfg.PeerAddr); addr != "" {
 		m.PeerAddrs = []string{addr}
 	} else {

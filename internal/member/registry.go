@@ -77,10 +77,6 @@ func (h RegistryHost) IsExpiry(rev kv.Revision) bool { return h.machine.IsExpiry
 // RevisionAt returns the latest revision that is known to have existed at the cluster time t.
 func (h RegistryHost) RevisionAt(t kv.Time) kv.Revision { return h.machine.RevisionAt(t) }
 
-// MemberLevel returns the highest feature level that all members support. Members that have never
-// started do not count.
-func (h RegistryHost) MemberLevel() uint32 { return h.machine.LowestMemberLevel() }
-
 // Txn runs a transaction for the service registry. The change history attributes it to the cluster
 // itself, not to a client.
 func (h RegistryHost) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {

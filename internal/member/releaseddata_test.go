@@ -143,7 +143,7 @@ func TestOpenDirectoryOfLevel3(t *testing.T) {
 		for _, token := range tokens {
 			got = append(got, token.Machine)
 		}
-		if diff := cmp.Diff([]any{uint32(3), "b", "b", 120 * time.Hour, 9, 2, false, "n1", "n2"}, got); diff != "" {
+		if diff := cmp.Diff([]any{uint32(machine.ServingLevel), "b", "b", 120 * time.Hour, 9, 2, false, "n1", "n2"}, got); diff != "" {
 			t.Errorf("replay %v (-want +got):\n%s", replay, diff)
 		}
 	}
@@ -201,11 +201,10 @@ func TestOpenDataAfterRotation(t *testing.T) {
 				tables := n.machine.AuthTables()
 				return tables.Deadline(tables.AccessTokens()[1].ID.Mark()) != 0
 			}
-			got := []any{n.machine.ClusterLevel(), dated(), len(n.machine.RetiredKeys()) == 2}
-			if diff := cmp.Diff([]any{level, level == 4, level == 4}, got); diff != "" {
-				t.Errorf("%s, %s: level, deadline and retired keys (-want +got):\n%s", name, sub, diff)
+			if hasRetired := len(n.machine.RetiredKeys()) == 2; hasRetired != (level == 4) {
+				t.Errorf("%s, %s: got the retired keys %x", name, sub, n.machine.RetiredKeys())
 			}
-			poll.Until(t, "a deadline at level 4", func() bool { return n.levelAdmin().RaiseLevel(t.Context(), 4) == nil && dated() })
+			poll.Until(t, "the token has a deadline", dated)
 		}
 	}
 }

@@ -76,7 +76,7 @@ func (n *Node) settingsChange(s Settings) (change machine.SettingsChange, err er
 		LeaderReads: &s.LeaderReads, Retention: &s.Retention, HistoryBytes: &s.HistoryBytes,
 		Autopilot: &s.Autopilot, Voters: &s.Voters, DeadAfter: &s.DeadAfter,
 	}
-	err = membership.AddPlacement(n.machine, &change, s.RemoveAfter, s.LeaderZone)
+	err = membership.AddPlacement(&change, s.RemoveAfter, s.LeaderZone)
 	return change, err
 }
 

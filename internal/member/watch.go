@@ -88,7 +88,7 @@ func (n *Node) admitWatch(ctx context.Context, r *kv.WatchRequest) (*kv.Caller, 
 	if err := n.path.CheckServing(); err != nil {
 		return nil, err
 	}
-	if r.Start == 0 || n.path.CheckHasData() != nil {
+	if r.Start == 0 || n.path.Barrier(ctx, kv.Eventual) != nil {
 		// The watch must start after all acknowledged changes. Wait until this member has applied
 		// them.
 		if err := n.path.Barrier(ctx, kv.Strong); err != nil {

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 
-	"github.com/concord-kv/concord/internal/keys/clusterclock"
-	"github.com/concord-kv/concord/internal/layout/requestid"
 	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/internal/member/events"
 	"github.com/concord-kv/concord/internal/member/writepath"
@@ -25,11 +23,7 @@ func (n *Node) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	}
 	var res kv.TxnResult
 	if err == nil {
-		if clusterclock.HasExpires(&t) && n.machine.ClusterLevel() < machine.Level5 {
-			res, err = n.runTxnWithTTLs(ctx, c, t, size)
-		} else {
-			res, err = n.runTxn(ctx, c, &t, size)
-		}
+		res, err = n.runTxn(ctx, c, &t, size)
 		if err != nil {
 			n.doctor.SampleTxn(ctx, &t, nil)
 			n.events.TxnFailed(ctx, &t, err)
@@ -69,9 +63,6 @@ func (n *Node) runTxn(ctx context.Context, c *events.Call, t *kv.Txn, size int64
 		if err := n.reserveResult(t); err != nil {
 			return kv.TxnResult{}, err
 		}
-	}
-	if requestid.IsFingerprint(t.ID.Seq) && n.machine.Settings().Level < machine.Level4 {
-		t.ID.Seq = 1
 	}
 	write := n.writeTxn
 	if size > machine.DirectBytes {

@@ -37,7 +37,8 @@ test('a member that waits for the others shows the reason, and then the overview
 });
 
 test('a button promotes a learner', async (t) => {
-  const cluster = await startCluster(t, 3, ['--no-history']); // at level 3, the autopilot would demote a fourth voter
+  const cluster = await startCluster(t, 3);
+  await cluster.api('PUT', 'cluster/autopilot', { enabled: false }); // it would demote a fourth voter
   await cluster.addLearner();
   const page = await openPage(t, cluster.url);
   const n4 = page.getByRole('row').filter({ hasText: 'n4' });

@@ -102,7 +102,6 @@ var allFaults = []*fault{
 	{name: "move-leader", class: harmless, begin: moveLeader},
 	{name: "cut-transfer", class: harmless, begin: cutTransfer},
 	{name: "compaction", class: harmless, begin: compact},
-	{name: "raise-level", class: harmless, begin: raiseLevel},
 	{name: "change-voters", class: harmless, begin: changeVoters, only: hasAutopilot},
 	{name: "revoke-lease", class: harmless, begin: revokeLease},
 	{name: "quota", class: harmless, begin: setQuota},

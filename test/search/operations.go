@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/member"
-	state "github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -97,12 +96,6 @@ func compact(a *action) {
 	a.command("compaction", a.target, func(ctx context.Context, n *member.Node) error {
 		_, err := n.Compact(ctx, n.Status().Revision)
 		return err
-	})
-}
-
-func raiseLevel(a *action) {
-	a.command("raise-level", a.target, func(ctx context.Context, n *member.Node) error {
-		return n.Capabilities().Level.RaiseLevel(ctx, min(n.Status().ClusterLevel+1, state.ProgramLevel))
 	})
 }
 

@@ -86,7 +86,7 @@ var states = []string{
 	"fault at a " + string(receivedSnapshot), "fault at a " + string(wonElection), "fault at a " + string(membershipChange),
 	"fault at a " + string(lateChange), "fault at a " + string(newTerm), toleranceTested, journalRead, backupRebuilt, tokenExpired, historiesMet,
 	"successful leave", "successful remove", "successful demote", "successful move-leader", "successful change-voters",
-	"successful raise-level", "successful compaction", "successful snapshot", "successful quota", "successful schema", "successful purge",
+	"successful compaction", "successful snapshot", "successful quota", "successful schema", "successful purge",
 	"successful cut-transfer", userRejected, addedByHand, cloneRefused, secondClaim, trialEnded,
 	transferAtStop, spaceFreed, // incompleteWrite and strayReported are too rare to be required
 }

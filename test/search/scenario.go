@@ -7,8 +7,6 @@ import (
 	"strings"
 	"time"
 
-	state "github.com/concord-kv/concord/internal/state/machine"
-
 	"github.com/concord-kv/concord/internal/sys/bounds"
 )
 
@@ -137,10 +135,8 @@ func drawScenario(seed uint64, selected selection) scenario {
 		lockTTL:       pick(rng, 2*time.Second, 5*time.Second, 10*time.Second),
 	}}
 	s.auth = s.servers && pick(rng, false, true)
-	if s.level >= state.Level3 {
-		s.removeAfter = pick(rng, 0, s.deadAfter)
-		s.zones = pick(rng, 0, 0, 3)
-	}
+	s.removeAfter = pick(rng, 0, s.deadAfter)
+	s.zones = pick(rng, 0, 0, 3)
 	if s.zones > 0 {
 		s.leaderZone = pick(rng, "", "z1")
 	}

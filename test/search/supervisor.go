@@ -196,10 +196,11 @@ func (c *cluster) config(m *machine, listener net.Listener) member.Config {
 		Limits: kv.Limits{KeyBytes: maxKeyBytes},
 		Heal:   !c.managed, ServeConflict: !c.managed, Rejoin: m.state().rejoin,
 		OperatorManaged: c.managed, JoinExisting: m.state().joinsExisting && len(peers) > 1,
-		InitialLevel: c.level, History: c.level >= state.HistoryLevel, SnapshotBytes: c.snapshotBytes,
+		History: c.level >= state.HistoryLevel, SnapshotBytes: c.snapshotBytes,
 		Hooks: member.Hooks{
-			Heap:        m.heap.Load, // all members share the real heap
-			SegmentSize: int64(c.bounds[bounds.LogSegmentBytes]),
+			InitialLevel: c.level,     // the members raise a lower one themselves
+			Heap:         m.heap.Load, // all members share the real heap
+			SegmentSize:  int64(c.bounds[bounds.LogSegmentBytes]),
 		},
 	}
 	if c.discovers {
@@ -257,15 +258,14 @@ func (c *cluster) isExcused(p *process, err error) bool {
 	s := p.machine.state()
 	switch {
 	case errors.Is(err, member.ErrRemovedWhileAbsent):
-		mayBeDead := c.deadAfter != 0                        // no fault lasts as long as the default time
-		guessesCause := s.removing && c.level < state.Level3 // lower levels do not store who has removed a member
-		return mayBeDead || guessesCause || s.damaged
+		mayBeDead := c.deadAfter != 0 // no fault lasts as long as the default time
+		return mayBeDead || s.damaged
 	case err == nil:
 		return s.removing
 	case errors.Is(err, member.ErrLostEntries) && p.node.Load() != nil:
 		return s.oldCopy // the start must detect all other damage, because the member could vote before a leader tells it
 	case errors.Is(err, member.ErrRemoved):
-		return s.removing || s.damaged || c.level < state.Level3
+		return s.removing || s.damaged
 	}
 	return s.damaged || p.sawFullDisk.Load()
 }

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/member"
-	state "github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -54,7 +53,7 @@ func (c *client) useToken(ctx context.Context, _ connection) error {
 	}
 	token := kv.NewAccessToken{ID: id, Permissions: []kv.Permission{{Access: kv.ReadWriteAccess, Key: []byte(key)}}}
 	ending := tokenRevoked
-	if c.level >= state.Level4 && pick(c.rng, false, false, true) { // lower levels do not count downtime
+	if pick(c.rng, false, false, true) {
 		token.TTL = time.Second + upTo(c.rng, 5*time.Second)
 		ending = tokenExpired
 	}

@@ -45,9 +45,7 @@ func (p *process) autopilotView() (v autopilot.View, leads bool) {
 	s := p.member.sim
 	v = autopilot.NewView(p.machine, &peers, s.settings.election)
 	v.DeadAfter = s.settings.autopilot.deadAfter
-	if v.CanDemote {
-		v.RemoveAfter = s.settings.autopilot.removeAfter
-	}
+	v.RemoveAfter = s.settings.autopilot.removeAfter
 	if shape := s.settings.autopilot.shape; shape != nil {
 		v.TargetVoters, v.LeaderZone = shape.voters, shape.leaderZone
 	}

@@ -15,9 +15,9 @@
 //
 // The goroutines of package member and the calls between members do not run. The simulator
 // has simpler versions of the admission of a new member, the answer to a member that wants
-// to heal, the cause of a removal below feature level 3, and the scheduler of expiries. A
-// member that discards its data continues on a new disk. Quarantine, conflicts of clusters
-// and the repair of files are absent.
+// to heal, and the scheduler of expiries. A member that
+// discards its data continues on a new disk. Quarantine, conflicts of clusters and the
+// repair of files are absent.
 //
 // # How a simulation runs
 //
@@ -28,7 +28,8 @@
 //  1. The members bootstrap a cluster, and clients send requests. Faults occur at random
 //     times: crashes, clean stops, power failures, disk errors, damaged and deleted files,
 //     partitions, membership changes. Further crashes directly follow a configuration change
-//     or a received snapshot. The cluster starts at any feature level, and a client raises it.
+//     or a received snapshot. A cluster without the autopilot starts at any feature level, so that
+//     the state machine also applies the entries of old releases. A client raises the level.
 //  2. All faults end. The cluster must acknowledge requests again.
 //  3. The clients stop. All members must reach the same state.
 //

@@ -141,7 +141,7 @@ func (s *simulation) checkConcurrentChanges() {
 	s.requireWrites("progress", majority, len(majority), progressLimit)
 	s.wait(truthLimit)
 	op := machine.RemoveMember
-	if s.model.level >= machine.Level3 && s.faultRand.chance(0.5) {
+	if s.faultRand.chance(0.5) {
 		op = machine.DemoteMember
 	}
 	for range 12 {
@@ -160,7 +160,7 @@ func (s *simulation) checkConcurrentChanges() {
 // one, two or all members. It checks that the new members accept writes.
 func (s *simulation) checkDeployment() {
 	old := slices.Clone(s.members)
-	if s.model.level < machine.Level3 || len(old) > 5 {
+	if len(old) > 5 {
 		s.checkTruth()
 		return
 	}

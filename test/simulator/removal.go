@@ -53,12 +53,8 @@ func (p *process) endAfterRemoval(peer *member) {
 	s.logf("%s ends, because %s has confirmed its removal", m, peer)
 	m.knowsRemoval = true
 	cause := peer.process.machine.RemovalOf(kv.MemberID(m.id))
-	// Find out whether the member was removed for being absent (unreachable). Clusters below
-	// feature level 3 do not record the cause. Assume absence if the autopilot is on, because the
-	// simulator then removes no members itself.
-	wasAbsent := cause == machine.RemovedWhileAbsent || cause == machine.RemovedForUnknownCause && s.settings.autopilot.enabled
 	p.file.Left = true
-	if wasAbsent {
+	if cause == machine.RemovedWhileAbsent {
 		p.file.RejoinAt = []string{peer.addr()}
 	}
 	p.saveAndEnd()

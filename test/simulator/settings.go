@@ -121,7 +121,7 @@ func (set *runSettings) String() string {
 type autopilotSettings struct {
 	enabled     bool
 	deadAfter   time.Duration
-	removeAfter time.Duration  // has an effect from feature level 3
+	removeAfter time.Duration
 	shape       *shapeSettings // nil without Options.Shape
 }
 

@@ -14,8 +14,7 @@ import (
 // restores the planned shape of the cluster (the number of voters, their distribution over zones,
 // and the zone of the leader) without an operator, and then changes nothing.
 
-// shapeSettings describes the cluster layout that the autopilot must maintain. Zones need feature
-// level 3.
+// shapeSettings describes the cluster layout that the autopilot must maintain.
 type shapeSettings struct {
 	zones, voters, spares int
 	leaderZone            string
@@ -38,20 +37,16 @@ func (set *runSettings) drawShape(o *Options) {
 		return
 	}
 	r := newRandom(o.Seed, "shape")
-	shape := &shapeSettings{voters: 3, spares: r.IntN(4)}
+	shape := &shapeSettings{spares: r.IntN(4)}
 	set.members, set.election, set.tick = pick(r, 3, 3, 5), time.Second, 100*time.Millisecond
 	set.autopilot = autopilotSettings{enabled: true, deadAfter: time.Duration(3+r.IntN(4)) * set.election, shape: shape}
 	if o.Lasting {
 		set.members = pick(r, 3, 3, 3, 5, 5, 7)
 	}
-	shape.voters = set.members
-	set.level = pick[uint32](r, 1, 2, 3, 3, 3, 4, 4, 4, 4, 4)
-	if set.level >= machine.Level3 {
-		shape.zones, shape.voters = pick(r, 0, 2, 3, 3, 4), pick(r, 3, 3, 5)
-		set.autopilot.removeAfter = pick[time.Duration](r, 2, 4) * set.autopilot.deadAfter
-		if shape.zones > 0 {
-			shape.leaderZone = pick(r, "", "a", "b")
-		}
+	shape.zones, shape.voters = pick(r, 0, 2, 3, 3, 4), pick(r, 3, 3, 5)
+	set.autopilot.removeAfter = pick[time.Duration](r, 2, 4) * set.autopilot.deadAfter
+	if shape.zones > 0 {
+		shape.leaderZone = pick(r, "", "a", "b")
 	}
 	if o.Lasting {
 		shape.voters, shape.spares, set.autopilot.removeAfter = set.members, pick(r, 0, 0, 1, 2), time.Hour
@@ -77,7 +72,7 @@ func (s *simulation) configureShape() {
 
 func (s *simulation) newPlace(number int) (p place) {
 	shape := s.settings.autopilot.shape
-	if shape == nil || s.settings.level < machine.Level3 {
+	if shape == nil {
 		return p
 	}
 	if shape.zones > 0 {

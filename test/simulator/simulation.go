@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/concord-kv/concord/internal/state/machine"
 )
 
 // simulation is one run: a cluster, its faults, its clients and the checks.
@@ -104,6 +106,9 @@ func newSimulation(o Options) *simulation {
 	s.settings.drawShape(&o)
 	if bug := s.bug(); bug.Settings != nil {
 		bug.Settings(&s.settings)
+	}
+	if s.settings.autopilot.enabled { // a member starts it only at this level
+		s.settings.level = machine.ServingLevel
 	}
 	s.settings.drawStartOptions(&o)
 	s.configureAutopilot()

@@ -136,7 +136,7 @@ func (m *member) proceed(facts start.Facts) bool {
 // data and rejoin. It returns the cluster's answer.
 func (m *member) askToHeal() start.Answer {
 	leader := m.sim.leader()
-	if leader != nil && m.reaches(leader) && leader.process.machine.ClusterLevel() >= machine.Level4 {
+	if leader != nil && m.reaches(leader) && leader.process.machine.ClusterLevel() >= machine.ServingLevel {
 		return start.Replaceable
 	}
 	return start.MayBeNeeded

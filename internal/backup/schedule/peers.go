@@ -71,13 +71,11 @@ func (p *peers) refresh(ctx context.Context) {
 			next.settings = p.members[i].settings
 		}
 		switch r := m.Report; {
-		case r == nil && m.Level == 0 && len(m.ClientAddrs) == 0: // it was added, but has never started
+		case r == nil && m.Version == "" && len(m.ClientAddrs) == 0: // it was added, but has never started
 			continue
 		case r == nil:
 		case r.Backups.Own != nil:
 			next.settings = r.Backups.Own
-		case r.Figures.Backups.Destination != "": // an older version creates backups, but does not report its settings
-			next.settings = nil
 		case r.UpTime > 6*p.patience: // its program creates no backups
 			next.settings = new(kv.BackupSchedule)
 		}

@@ -10,7 +10,6 @@ import (
 
 	"github.com/concord-kv/concord/internal/backup/destination"
 	"github.com/concord-kv/concord/internal/backup/series"
-	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -88,7 +87,7 @@ func (r *Runner) Prepare(ctx context.Context, old kv.StoredBackupSchedule, c kv.
 	if next.Marker == "" && !destination.IsURL(next.Destination) {
 		next.Marker = markers[0]
 	}
-	if isBucket, atAWS := destination.AtAWS(cfg.Store); isBucket && !atAWS && r.Host.ClusterLevel() >= machine.Level4 {
+	if isBucket, atAWS := destination.AtAWS(cfg.Store); isBucket && !atAWS {
 		next.Marker = serverMarker
 	}
 	return next, next.Check()

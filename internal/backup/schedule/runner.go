@@ -22,7 +22,6 @@ import (
 type Host interface {
 	Member
 	MemberID() kv.MemberID
-	ClusterLevel() uint32
 	// AppliedSchedule returns the schedule in the local state, and a channel that is closed when it
 	// may have changed.
 	AppliedSchedule() (kv.StoredBackupSchedule, <-chan struct{})

@@ -29,9 +29,6 @@ manages the members:
     again when it returns.
   - It transfers the leadership to a voter in --leader-zone.
 
-Demotions and zones need feature level 3. At lower levels, the autopilot removes
-members after --dead-after.
-
 Only a lower --voters reduces the number of failures that the cluster survives. The
 autopilot does nothing without a quorum.
 

@@ -84,8 +84,7 @@ func newClusterDemoteCommand(std cmdutil.Streams) *cobra.Command {
 		Long: "Make a member a learner until you run 'concord cluster promote'. MEMBER is its name or ID.\n" +
 			"A leader transfers the leadership first. The autopilot gives the vote to another learner.\n" +
 			"Without one, the cluster has fewer voters, and can survive fewer failures.\n\n" +
-			"The request is rejected if the remaining voters would have no quorum. It needs feature\n" +
-			"level 3.",
+			"The request is rejected if the remaining voters would have no quorum.",
 		Example:     "  concord cluster demote n3",
 		Args:        cobra.ExactArgs(1),
 		Annotations: cmdutil.Properties(cmdutil.Writes),

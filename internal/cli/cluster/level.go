@@ -16,8 +16,8 @@ import (
 const levelHelp = `Show or raise the feature level: the generation of commands and file formats that the
 cluster uses.
 
-An upgrade keeps the level, so that you can return to the old version. When all members
-run the new version, --raise enables its functions. This cannot be undone.
+A cluster raises itself to level 5. Only --raise sets a higher level, so that you can
+return to the previous release after an upgrade. A raise cannot be undone.
 
 The format value prints only the level.`
 

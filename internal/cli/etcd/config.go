@@ -182,7 +182,6 @@ func (v etcdValues) nodeOptions(log *slog.Logger, started bool) ([]concord.Optio
 		concord.Timing(time.Duration(v.number("heartbeat-interval"))*time.Millisecond,
 			time.Duration(v.number("election-timeout"))*time.Millisecond),
 		concord.Peers("", members), concord.ClusterToken(v.text("initial-cluster-token")), concord.OperatorManaged(),
-		concord.InitialLevel(1),
 		concord.ClientAddrs(clients...), concord.AutoCompaction(compaction), concord.SlowRequests(v.slowRequest()),
 	}
 	if v.text("initial-cluster-state") == "existing" && !started {

@@ -33,8 +33,7 @@ type Proposal struct {
 	// Members are all members, ordered by ID.
 	Members []Member `json:"members"`
 	// History is true if the new cluster records key changes from the start. The proposer sets it
-	// only if all reachable members have enabled [Settings.History]. Old releases (feature level 1)
-	// never set it.
+	// only if all reachable members have enabled [Settings.History].
 	History bool `json:"history,omitempty"`
 	// Level is the feature level for the new cluster: the highest one that all responding members
 	// accept. The cluster starts at a higher level if [Proposal.History] requires one.
@@ -150,14 +149,14 @@ type Status struct {
 	// with the same name is found.
 	Keep bool `json:"keep,omitempty"`
 	// Lineage contains the current and the previous IDs of the sender's cluster; see
-	// [Settings.Lineage]. Older versions of Concord do not send it.
+	// [Settings.Lineage].
 	Lineage []uint64 `json:"lineage,omitempty"`
-	// Origin is [Settings.Origin] of the sender. Versions up to 0.5.0 do not send it.
+	// Origin is [Settings.Origin] of the sender.
 	Origin uint64 `json:"origin,omitempty,string"`
 	// History is true if the sender wants a new cluster to record the history of its key changes.
 	History bool `json:"history,omitempty"`
-	// Level is the highest feature level that the sender accepts for a new cluster. Versions of
-	// Concord below feature level 3 do not send it.
+	// Level is the highest feature level that the sender accepts for a new cluster. Processes of
+	// 0.8.0 can send a lower one; the cluster then raises itself after it has formed.
 	Level uint32 `json:"level,omitempty"`
 	// Leaderless is true if the cluster of the sender cannot accept writes, because it has no
 	// leader.

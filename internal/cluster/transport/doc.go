@@ -24,8 +24,7 @@
 // The dialing side sends hello and waits for welcome before it sends anything else. The
 // first eight bytes of both have the same meaning in every version. The incarnation is a
 // random number per process start. The link number increases with each link that a
-// process opens. The scope is a checksum of [Config].Scope, or 0. Releases up to 0.4.0 read it
-// as the upper half of the link number, where a constant has no effect.
+// process opens. The scope is a checksum of [Config].Scope, or 0.
 //
 // When a receiver accepts a newer link from the same peer, it closes the older one and waits until
 // all its messages are delivered. Therefore messages of one channel are never reordered. A link

@@ -101,6 +101,9 @@ func (o *Options) settleAccess(state *backup.State, s *Selected, others []laterS
 		return err
 	}
 	later, known := s.continuation(state, own, others[forks:], report)
+	if err := state.RaiseLevel(); err != nil {
+		return fmt.Errorf("raise the feature level: %w", err)
+	}
 	if o.keepAccess {
 		known = s.time
 	}
@@ -176,7 +179,8 @@ func takeNewestAccess(state *backup.State, own backup.Access, later []laterState
 		report.list(fmt.Sprintf("This access is in no backup of the later cluster %v, and remains. End it again if you ended it there:",
 			l.cluster), kept)
 	}
-	return state.TakeAccess(newest)
+	state.TakeAccess(newest)
+	return nil
 }
 
 // continuation selects the backups that continue the history of the state being restored. They show

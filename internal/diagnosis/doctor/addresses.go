@@ -22,6 +22,19 @@ func LastPeerAddrs(dataDir string) PeerAddrs {
 	return readHistory(filepath.Join(dataDir, datadir.DiagnosisDir)).Addrs
 }
 
+// LastVersion returns the version of the program that has last run with this data directory. It is
+// empty if that is unknown, as for the releases up to 0.8.0.
+func LastVersion(dataDir string) string {
+	return readHistory(filepath.Join(dataDir, datadir.DiagnosisDir)).Version
+}
+
+func (r *Record) setVersion(version string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.history.Version = version
+	r.changed = true
+}
+
 // endRefusedJoin forgets a refusal when its address joins, under any name and through any member.
 // Call it before [Record.setMembers].
 func (r *Record) endRefusedJoin(members []kv.Member) {

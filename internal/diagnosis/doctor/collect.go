@@ -32,11 +32,10 @@ type Request struct {
 
 // Response is the response to a [Request].
 type Response struct {
-	Member  kv.MemberID     `json:"member,string"`
-	History history         `json:"history"`
-	Keys    []kv.KeyUse     `json:"keys"`
-	Files   []kv.MemberFile `json:"files"`
-	// Members of 0.5.0 send none of the following fields.
+	Member     kv.MemberID            `json:"member,string"`
+	History    history                `json:"history"`
+	Keys       []kv.KeyUse            `json:"keys"`
+	Files      []kv.MemberFile        `json:"files"`
 	DialErrors map[kv.MemberID]string `json:"dial_errors,omitempty"`
 	Rejections []rejection            `json:"rejections,omitempty"`
 	LastError  string                 `json:"last_error,omitempty"`
@@ -204,7 +203,7 @@ func explainLoad(f *kv.Finding, callers []kv.CallerUsage) {
 	}
 }
 
-// completeSentences prepares h for a member of 0.6.0, which reads neither evidence nor commands.
+// completeSentences gives the findings the form that members of 0.8.0 send and expect.
 func (h *history) completeSentences() {
 	for i := range h.Findings {
 		e := &h.Findings[i]

@@ -38,7 +38,7 @@ import (
 // Host gives a [Doctor] access to the components of its member.
 type Host struct {
 	ID                           kv.MemberID
-	Name, Dir                    string
+	Name, Dir, Version           string
 	PeerAddr                     string // on which the member listens, or ""
 	OperatorManaged, HasPeerList bool
 	ElectionTimeout, SlowRequest time.Duration
@@ -105,6 +105,7 @@ func (d *Doctor) Run(ctx context.Context) error {
 	d.setMembers(d.host.Machine.Members())
 	own := &ownExamination{Doctor: d, crashed: d.open(dir)}
 	defer d.close(dir)
+	d.setVersion(d.host.Version)
 	var group sync.WaitGroup
 	defer group.Wait()
 	start := func(name string, check func()) { group.Go(func() { d.keepRunning(ctx, name, check) }) }

@@ -31,6 +31,7 @@ type history struct {
 	Findings []episode         `json:"findings"`
 	Slow     []kv.SlowRequest  `json:"slow_requests"`
 	Addrs    PeerAddrs         `json:"peer_addrs,omitzero"`
+	Version  string            `json:"version,omitempty"` // see LastVersion
 }
 
 // episode is one period during which a problem existed. The embedded Finding is the latest

@@ -12,7 +12,7 @@ import (
 // overriddenSuffix is appended to a key in [kv.ConfigReader.Keys] if the application overrides that
 // key with another one.
 //
-// A suffix is used instead of a new field, because Concord 0.4.0 rejects or drops unknown fields.
+// Programs of 0.8.0 write and read this suffix, so it cannot become a field.
 const overriddenSuffix = "\x00overridden"
 
 // maxOverriddenBytes limits the JSON size of the key list that [MarkOverridden] returns. It is half

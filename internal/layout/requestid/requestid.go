@@ -16,7 +16,7 @@ var ErrReused = &kv.Error{Code: kv.InvalidArgument, Message: "a different reques
 const mark = 0x7ffe << 48
 
 // Fingerprint hashes a request, so that the store can tell a retry from a different request with
-// the same ID. From feature level 4 on, the different request fails with [ErrReused].
+// the same ID. The different request fails with [ErrReused].
 //
 // Use the hash as [kv.RequestID.Seq] if each request has its own client ID.
 func Fingerprint(content []byte) uint64 {

@@ -25,7 +25,7 @@ func (a *Access) CreateToken(ctx context.Context, t kv.NewAccessToken) (kv.Acces
 		return kv.AccessToken{}, kv.Header{}, errMachineLabel
 	}
 	encode := machine.EncodeCreateAccessToken
-	if t.Machine != "" && a.host.Machine.ClusterLevel() >= machine.Level3 {
+	if t.Machine != "" {
 		encode = machine.EncodeMachineToken
 	}
 	h, err := a.host.Path.Write(ctx, func(dst []byte) []byte { return encode(dst, &t) })
@@ -63,9 +63,7 @@ func (a *Access) claimsMachine(ctx context.Context, t *kv.NewAccessToken) bool {
 		return false
 	}
 	stored := kv.AccessToken{Name: t.Name, Roles: t.Roles, Machine: t.Machine, Expires: kv.Time(0).Add(t.TTL)}
-	if a.host.Machine.ClusterLevel() >= machine.Level3 {
-		stored.Creator = caller.User
-	}
+	stored.Creator = caller.User
 	return stored.MachineName() != ""
 }
 

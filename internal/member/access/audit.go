@@ -14,7 +14,7 @@ import (
 // an error, because the action must also work during an outage, when operators need it most.
 func (a *Access) Audit(ctx context.Context, action, target, details string) {
 	m := a.host.Machine
-	if m.ClusterLevel() < machine.Level4 || !m.History().Enabled {
+	if !m.History().Enabled {
 		return
 	}
 	// A client must not be able to prevent the record by closing its connection.

@@ -66,8 +66,6 @@ func (a *Access) restrict(ctx context.Context, call *events.Call, r restriction)
 		}
 		response, err := a.host.Leader.EndRoot(ctx, request)
 		switch {
-		case kv.CodeOf(err) == kv.Unsupported: // the leader runs release 0.5.0 or older
-			return a.endRootLocally(ctx, call, r)
 		case err != nil && !errors.Is(err, kv.ErrNotLeader):
 			return kv.Header{}, err
 		case response.Header != nil:

@@ -7,18 +7,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// admitChange returns an error if the caller lacks the given right, or if the feature level of the
-// cluster is too low. The parameter feature names the requested change in the error message.
-func (a *Access) admitChange(ctx context.Context, right kv.Right, feature string) error {
-	if err := a.Authorize(ctx, right); err != nil {
-		return err
-	}
-	return a.host.Machine.RequireLevel(machine.Level3, feature)
-}
-
 // ChangeToken limits or suspends an access token.
 func (a *Access) ChangeToken(ctx context.Context, id kv.TokenID, c kv.TokenChange) (t kv.AccessToken, h kv.Header, err error) {
-	if err := a.admitChange(ctx, kv.ManageAuth, "a limit or suspension of a token"); err != nil {
+	if err := a.Authorize(ctx, kv.ManageAuth); err != nil {
 		return t, h, err
 	}
 	h, err = a.restrict(ctx, nil, restriction{Token: id, Limits: &c})
@@ -46,7 +37,7 @@ func (a *Access) LeaseRules(ctx context.Context) (kv.LeaseRules, error) {
 
 // SetLeaseRules changes the protection of leases.
 func (a *Access) SetLeaseRules(ctx context.Context, r kv.LeaseRules) error {
-	if err := a.admitChange(ctx, kv.ManageCluster, "the protection of leases"); err != nil {
+	if err := a.Authorize(ctx, kv.ManageCluster); err != nil {
 		return err
 	}
 	change := machine.SettingsChange{ProtectLeases: &r.Protect}

@@ -1,7 +1,6 @@
 package access
 
 import (
-	"cmp"
 	"context"
 	"slices"
 
@@ -28,9 +27,6 @@ func (a *Access) SecretKeys(ctx context.Context) (_ keyclass.SecretRules, exclud
 }
 
 func (a *Access) ChangeSecretKeys(ctx context.Context, r keyclass.SecretRules, remove bool) error {
-	if err := cmp.Or(a.host.Path.Barrier(ctx, kv.Strong), a.host.Machine.RequireLevel(machine.Level4, "a rule for secret keys")); err != nil {
-		return err
-	}
 	_, err := a.host.Path.Write(ctx, func(dst []byte) []byte { return machine.EncodeSecretKeys(dst, r, remove) })
 	return err
 }

@@ -44,7 +44,7 @@ func (a *Access) SetIssuer(ctx context.Context, discover func() (trust.Issuer, e
 		if !s.IsRoot() {
 			return trust.ErrOnlyRoot
 		}
-		return a.host.Machine.RequireLevel(machine.Level4, "an issuer")
+		return nil
 	})
 	if err != nil {
 		return err
@@ -78,9 +78,6 @@ func (a *Access) DeleteRule(ctx context.Context, name string) error {
 }
 
 func (a *Access) changeTrust(ctx context.Context, c auth.TrustChange) error {
-	if err := a.host.Machine.RequireLevel(machine.Level4, "an issuer"); err != nil {
-		return err
-	}
 	_, err := a.host.Path.Write(ctx, func(dst []byte) []byte { return machine.EncodeTrustChange(dst, &c) })
 	return err
 }

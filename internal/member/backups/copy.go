@@ -70,9 +70,6 @@ func (h *Host) PauseCopy(ctx context.Context) error {
 	if s.Destination == "" {
 		return nil
 	}
-	if err := h.Machine.RequireLevel(machine.Level3, "the backup schedule of a copied cluster"); err != nil {
-		return err
-	}
 	s.Marker = copyMarker + s.Marker
 	_, err := h.Path.Write(ctx, func(dst []byte) []byte { return machine.EncodeBackupSchedule(dst, &s) })
 	if storesPause(h.Machine.BackupSchedule()) { // another member may have been faster

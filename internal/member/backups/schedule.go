@@ -67,10 +67,6 @@ func (h *Host) ChangeBackupSchedule(ctx context.Context, c kv.BackupScheduleChan
 	if !slices.ContainsFunc(o.Members, mayUpload) {
 		return kv.WithNextStep(kv.ErrUnsupported, "the leader creates scheduled backups, but the programs of all voters create none")
 	}
-	// The level comes last, because its error advises a step that cannot be undone.
-	if err := h.Machine.RequireLevel(machine.Level3, "a stored backup schedule"); err != nil {
-		return err
-	}
 	next, err := (*scheduler).Prepare(ctx, old, c)
 	if err != nil {
 		return err
@@ -111,6 +107,3 @@ func (h *Host) Reports(ctx context.Context) (kv.Overview, error) { return h.Over
 
 // MemberID returns the ID of the member.
 func (h *Host) MemberID() kv.MemberID { return h.ID }
-
-// ClusterLevel returns the feature level of the cluster.
-func (h *Host) ClusterLevel() uint32 { return h.Machine.ClusterLevel() }

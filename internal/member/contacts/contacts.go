@@ -47,8 +47,7 @@ type Card struct {
 	Others []memberfile.Other `json:"others,omitempty"`
 	// Leader is true if the member has a leader.
 	Leader bool `json:"leader,omitempty"`
-	// LastWrite is the result of [machine.Machine.LastWrite]. Releases up to 0.6.0 omit it. Their
-	// field "last_write_ms" counts expiries, so the two times cannot be compared.
+	// LastWrite is the result of [machine.Machine.LastWrite].
 	LastWrite int64 `json:"last_main_write_ms,omitempty"`
 	// Decided says how long ago an operator chose to keep this member's data, to end a conflict
 	// between two clusters. It is 0 if there was no recent choice.

@@ -196,18 +196,6 @@ func (s *Service) ChangeHistory(ctx context.Context, c kv.HistoryChange) error {
 	if _, err := machine.ChangedHistory(s.machine.History().HistorySettings, &c); err != nil {
 		return err
 	}
-	if s.machine.ClusterLevel() < machine.HistoryLevel {
-		switch {
-		case c.Enabled != nil && *c.Enabled: // only this change raises the level
-		case c.MaxAge == nil && c.MaxBytes == nil && len(c.AddExclude) == 0:
-			return nil // nothing changes
-		default:
-			return kv.ErrHistoryDisabled
-		}
-		if err := s.host.RaiseLevel(ctx, machine.HistoryLevel); err != nil {
-			return err
-		}
-	}
 	_, err := s.host.Path.Write(ctx, func(dst []byte) []byte { return machine.EncodeHistory(dst, &c, time.Now()) })
 	if err == nil { // log the change, because lower limits can delete its record in the history
 		h := s.machine.History()

@@ -33,8 +33,7 @@ type (
 		// from its peers. The value identifies the journal; see [machine.History.ID].
 		MissingOf uint64 `json:"missing_of,string,omitempty"`
 		// GapsOf, if not 0, asks the receiving member which ranges are missing from its copy of the
-		// change history. The value is the [machine.History.ID] of that history. Members of version
-		// 0.2.0 reject requests with the field GapsOf or Search.
+		// change history. The value is the [machine.History.ID] of that history.
 		GapsOf uint64  `json:"gaps_of,string,omitempty"`
 		Search *search `json:"search,omitempty"`
 	}

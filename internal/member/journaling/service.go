@@ -46,7 +46,6 @@ type Host struct {
 	// Done is closed when the member has ended.
 	Done <-chan struct{}
 
-	RaiseLevel func(ctx context.Context, level uint32) error
 	// Leader returns 0 if no leader is known.
 	Leader func() kv.MemberID
 

@@ -82,23 +82,15 @@ func (h *Host) Rotate(ctx context.Context, r kv.KeyRotation) (none kv.KeyRotatio
 	if r.Start || r.Finish {
 		h.Audit(ctx, "rotate-keys request", "", fmt.Sprintf("now %t, finish %t, skip %q", r.Now, r.Finish, r.Skip))
 	}
-	if h.Machine.ClusterLevel() >= machine.Level4 { // the record above names the caller
-		ctx = kv.WithAuthor(ctx, kv.Author{Interface: kv.InterfaceCluster})
-	}
-	return (*s).Rotate(kv.WithoutCaller(ctx), r) // a step can revoke the token of the caller
-}
-
-// CheckLevel returns an error if the cluster's feature level is too low for key rotation. Rotation
-// must know which host owns an access token, and that is recorded only from level 3 on.
-func (h *Host) CheckLevel() error {
-	return h.Machine.RequireLevel(machine.Level3, "the replacement of the keys")
+	ctx = kv.WithAuthor(ctx, kv.Author{Interface: kv.InterfaceCluster}) // the record above names the caller
+	return (*s).Rotate(kv.WithoutCaller(ctx), r)                        // a step can revoke the token of the caller
 }
 
 // Retire records in the replicated state that the given cluster secrets or certificate authorities
-// must never be used again. Below feature level 4, it does nothing.
+// must never be used again.
 func (h *Host) Retire(ctx context.Context, keys []machine.Fingerprint) error {
 	isNew := func(key machine.Fingerprint) bool { return !slices.Contains(h.Machine.RetiredKeys(), key) }
-	if h.Machine.ClusterLevel() < machine.Level4 || !slices.ContainsFunc(keys, isNew) {
+	if !slices.ContainsFunc(keys, isNew) {
 		return nil
 	}
 	_, err := h.Path.Propose(writepath.AsCluster(ctx), writepath.Options{Except: writepath.DuringConflict}, func(dst []byte) []byte {

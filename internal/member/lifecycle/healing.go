@@ -138,7 +138,7 @@ func (h *Healing) checkReplaceable(ctx context.Context, committed wal.Position, 
 	// linearizable read proves this, because damaged members do not run Raft. If most voters are
 	// damaged, the read fails, and they all keep their data.
 	path := h.host.Path
-	if err := cmp.Or(path.CheckConflict(), path.Barrier(ctx, kv.Strong), h.host.Machine.RequireLevel(machine.Level4, "healing")); err != nil {
+	if err := cmp.Or(path.CheckConflict(), path.Barrier(ctx, kv.Strong)); err != nil {
 		return err
 	}
 	term, err := h.host.WAL.Term(committed.Index)

@@ -189,17 +189,10 @@ func (rm *Removal) confirm(ctx context.Context) bool {
 // ask asks the member at addr whether this member was removed from the cluster. The result
 // has the cause [machine.NotRemoved] unless that member confirms the removal.
 func (rm *Removal) ask(ctx context.Context, addr string) (r RemovalResponse) {
-	err := rm.host.Peers.Call(ctx, addr, RemovalRequest{Member: rm.host.ID}, &r)
-	if err == nil {
-		return r
+	if err := rm.host.Peers.Call(ctx, addr, RemovalRequest{Member: rm.host.ID}, &r); err != nil {
+		return RemovalResponse{}
 	}
-	// A peer with an older version of Concord does not support RemovalRequest. If such a peer has
-	// rejected this member's connections, take that as confirmation that this member was removed.
-	hasRejected := slices.ContainsFunc(rm.rejections(), func(e *transport.RejectedError) bool { return e.Addr == addr })
-	if kv.CodeOf(err) == kv.Unsupported && hasRejected {
-		return RemovalResponse{Cause: machine.RemovedForUnknownCause, DeadAfter: rm.host.Machine.Settings().DeadAfter}
-	}
-	return RemovalResponse{}
+	return r
 }
 
 // Serve tells the requester whether a member was removed from the cluster, and why.

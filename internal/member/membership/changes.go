@@ -85,8 +85,7 @@ func (ms *Membership) RemoveMember(ctx context.Context, id kv.MemberID) error {
 
 // UpdateMember changes the name and the addresses of a member.
 func (ms *Membership) UpdateMember(ctx context.Context, m kv.Member) error {
-	// Clear the fields that an update does not use, because older versions of Concord cannot decode
-	// them.
+	// An update does not use these fields.
 	m.Zone = ""
 	m.NeverVote = false
 	m.Demoted = false
@@ -213,9 +212,6 @@ func (ms *Membership) changeAsLeader(ctx context.Context, term kv.Term, changes 
 	encoded := ms.host.Machine.AppendMembersAuthor(machine.EncodeMembers(nil, changes...), ms.host.Access.Caller(ctx), kv.AuthorOf(ctx))
 	conf := replica.ConfChange{Term: uint64(term), Context: encoded}
 	for _, c := range changes {
-		if err := ms.host.Machine.RequireLevel(c.Level(), "this change of a member"); err != nil {
-			return err
-		}
 		kind := replica.AddVoter
 		switch {
 		case c.Op == machine.RemoveMember, c.Op == machine.RemoveAbsentMember:

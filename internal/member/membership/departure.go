@@ -18,7 +18,7 @@ type (
 	departResponse struct {
 		Needed bool `json:"needed"`
 		// NoMajority means that the cluster will lose its quorum once the members that have
-		// announced a shutdown have stopped. A leader of version 0.4.0 never sets it.
+		// announced a shutdown have stopped.
 		NoMajority bool `json:"no_majority,omitempty"`
 	}
 )

@@ -13,31 +13,17 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// NeverVoteFeature names the option NeverVote in error messages.
-const NeverVoteFeature = "a member that never votes"
-
 // PublishPlacement writes this member's zone, and whether it may vote, to the member list. It
-// retries after a failure, and waits if the cluster has not reached feature level 3.
+// retries after a failure.
 func (ms *Membership) PublishPlacement(ctx context.Context) error {
-	warned := false
 	for {
 		changed := ms.host.Machine.ConfigChanged()
 		var retry <-chan time.Time
-		var failure error
-		switch err := ms.publishOnce(ctx); {
-		case err == nil:
-		case !ms.isLevelTooLow(err):
-			failure = err
+		err := ms.publishOnce(ctx)
+		if err != nil {
 			retry = time.After(ms.host.ElectionTimeout)
-		case ms.host.NeverVote:
-			// The cluster does not support the option NeverVote yet. Return the error, which stops
-			// the member.
-			return err
-		case !warned:
-			warned = true
-			ms.host.Log.Warn("the autopilot ignores zones until the feature level of the cluster is raised to 3", "zone", ms.host.Zone)
 		}
-		attempts.Record(ctx, "the update of the zone in the member list", failure)
+		attempts.Record(ctx, "the update of the zone in the member list", err)
 		select {
 		case <-ctx.Done():
 			return nil
@@ -45,17 +31,6 @@ func (ms *Membership) PublishPlacement(ctx context.Context) error {
 		case <-retry:
 		}
 	}
-}
-
-// isLevelTooLow reports whether an error from publishOnce means that the cluster's feature level is
-// too low.
-func (ms *Membership) isLevelTooLow(err error) bool {
-	if kv.CodeOf(err) != kv.FailedPrecondition {
-		return false
-	}
-	// Rule out a conflict with another cluster, which has the same error code as a level that is
-	// too low. Mistaking one for the other could make the caller stop the member.
-	return ms.host.Machine.ClusterLevel() < machine.Level3 && ms.host.Path.CheckConflict() == nil
 }
 
 // publishOnce writes this member's settings Zone and NeverVote to the replicated member list,
@@ -71,12 +46,8 @@ func (ms *Membership) publishOnce(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, peercall.Timeout(ms.host.ElectionTimeout))
 	defer cancel()
 	// Wait until all committed entries are applied, and check the member list again. The local
-	// state can be stale after a restart: the member may still be replaying its log, or may have
-	// missed an upgrade of the cluster.
+	// state can be stale after a restart, because the member may still be replaying its log.
 	if err := ms.host.Path.Barrier(ctx, kv.Strong); err != nil || !slices.ContainsFunc(ms.host.Machine.Members(), outdated) {
-		return err
-	}
-	if err := ms.host.Machine.RequireLevel(machine.Level3, NeverVoteFeature); err != nil {
 		return err
 	}
 	_, err := ms.host.Path.Write(ctx, func(dst []byte) []byte {
@@ -86,21 +57,12 @@ func (ms *Membership) publishOnce(ctx context.Context) error {
 }
 
 // NewEntry returns the member list entry for the new member m, which starts as a learner.
-//
-// Zone and NeverVote require a cluster at [machine.Level3]. In an older cluster, m.Zone is dropped
-// and m.NeverVote is an error.
-func (ms *Membership) NewEntry(m kv.Member) (kv.Member, error) {
+func (ms *Membership) NewEntry(m kv.Member) kv.Member {
 	m.Learner = true
-	if ms.host.Machine.ClusterLevel() < machine.Level3 {
-		m.Zone = ""
-		if m.NeverVote { // the new member does not retry after the code Unsupported
-			return m, kv.Errorf(kv.Unsupported, "it needs feature level 3, but the cluster has level %d", ms.host.Machine.ClusterLevel())
-		}
-	}
 	// A demoted member must stay demoted if it loses its data and rejoins. So copy the flag from
 	// any existing member with the same name.
 	m.Demoted = slices.ContainsFunc(ms.host.Machine.Members(), func(old kv.Member) bool { return old.Demoted && old.Name == m.Name })
-	return m, nil
+	return m
 }
 
 // IsAbsent reports whether the member is disconnected from this member, and has been silent for at
@@ -122,9 +84,6 @@ func (ms *Membership) DemoteMember(ctx context.Context, id kv.MemberID) error {
 	}
 	o, err := ms.host.Reports.Overview(ctx)
 	if err != nil {
-		return err
-	}
-	if err := ms.host.Machine.RequireLevel(machine.Level3, "a demotion"); err != nil {
 		return err
 	}
 	if err := o.MayDemote(id); err != nil {

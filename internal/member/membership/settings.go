@@ -11,12 +11,10 @@ import (
 
 func (ms *Membership) settings() kv.Autopilot {
 	s := ms.host.Machine.Settings()
-	a := kv.Autopilot{Enabled: s.Autopilot && !ms.host.OperatorManaged, Voters: ms.host.Machine.VoterTarget(), DeadAfter: s.DeadAfter}
-	if s.Level >= machine.Level3 {
-		a.RemoveAfter = cmp.Or(s.RemoveAfter, machine.DefaultRemoveAfter)
-		a.LeaderZone = s.LeaderZone
+	return kv.Autopilot{
+		Enabled: s.Autopilot && !ms.host.OperatorManaged, Voters: ms.host.Machine.VoterTarget(), DeadAfter: s.DeadAfter,
+		RemoveAfter: cmp.Or(s.RemoveAfter, machine.DefaultRemoveAfter), LeaderZone: s.LeaderZone,
 	}
-	return a
 }
 
 func (ms *Membership) SetAutopilot(ctx context.Context, a kv.Autopilot) error {
@@ -36,7 +34,7 @@ func (ms *Membership) ChangeAutopilot(ctx context.Context, edit func(*kv.Autopil
 	a := old
 	edit(&a)
 	var c machine.SettingsChange
-	if err := cmp.Or(ValidateAutopilot(a.Voters, &a.DeadAfter), AddPlacement(ms.host.Machine, &c, a.RemoveAfter, a.LeaderZone)); err != nil {
+	if err := cmp.Or(ValidateAutopilot(a.Voters, &a.DeadAfter), AddPlacement(&c, a.RemoveAfter, a.LeaderZone)); err != nil {
 		return err
 	}
 	return ms.host.ChangeSettings(ctx, machine.SettingsChange{
@@ -55,23 +53,16 @@ func Unless[T comparable](p *T, old T) *T {
 }
 
 // AddPlacement validates the autopilot settings removeAfter and leaderZone, and adds them to c.
-// Non-zero values need feature level 3.
-func AddPlacement(m *machine.Machine, c *machine.SettingsChange, removeAfter time.Duration, leaderZone string) error {
+func AddPlacement(c *machine.SettingsChange, removeAfter time.Duration, leaderZone string) error {
 	outOfRange := removeAfter < time.Second || removeAfter > kv.MaxTTL
 	if removeAfter != 0 && outOfRange {
 		return kv.Errorf(kv.InvalidArgument, "invalid setting RemoveAfter %v: must be 1s to %v", removeAfter, kv.MaxTTL)
 	}
-	switch err := kv.CheckZone(leaderZone); {
-	case err != nil:
+	if err := kv.CheckZone(leaderZone); err != nil {
 		return err
-	case m.ClusterLevel() >= machine.Level3:
-		c.RemoveAfter = &removeAfter
-		c.LeaderZone = &leaderZone
-	case leaderZone != "":
-		return m.RequireLevel(machine.Level3, "a leader zone")
-	case removeAfter != 0:
-		return m.RequireLevel(machine.Level3, "a separate time for the removal of members")
 	}
+	c.RemoveAfter = &removeAfter
+	c.LeaderZone = &leaderZone
 	return nil
 }
 

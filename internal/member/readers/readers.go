@@ -153,7 +153,7 @@ func (h *Host) renew(ctx context.Context, lease kv.LeaseID) (bool, error) {
 	if errors.Is(err, kv.ErrLeaseNotFound) {
 		return false, nil
 	}
-	// Members up to 0.7.0 can attach a report to a lease that a caller has granted.
+	// A report that a release up to 0.7.0 has stored can have a lease that a caller has granted.
 	return err == nil && res.TTL == ttl, err
 }
 

@@ -16,8 +16,7 @@ import (
 
 // A refusal is a report that the member writes in place of those that it has refused. It names the
 // same keys, and never accepts a revision. Each command that waits for the readers of these keys
-// therefore fails at any member, but those of 0.6.0 ignore the field Ranges. Programs with the same
-// keys share a refusal.
+// therefore fails at any member. Programs with the same keys share a refusal.
 //
 // A refusal names all keys that the caller may read if the member has not read the report, as at a
 // rate limit, or if the exact keys do not fit. A request above 64 KiB leaves no refusal.

@@ -15,7 +15,7 @@ import (
 )
 
 // Notice is a request with which a member explains its absence in advance. It is shown only if the
-// member falls silent soon afterwards. Releases up to 0.5.0 reject it.
+// member falls silent soon afterwards.
 type Notice struct {
 	Text   string `json:"notice"`
 	Member uint64 `json:"member,string"`

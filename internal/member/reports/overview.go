@@ -44,18 +44,16 @@ func (rep *Reporter) ReportOf(ctx context.Context, m kv.Member) *kv.MemberReport
 }
 
 type memberStatus struct {
-	// Now is the member's wall-clock time, in milliseconds since 1970. Older versions of Concord
-	// omit it.
+	// Now is the member's wall-clock time, in milliseconds since 1970.
 	Now int64 `json:"now,omitempty"`
 	// Fault describes a stalled disk or a missing data directory, as reported by the member itself.
 	// The cluster overview shows this text only if there is no health report from a leader.
 	Fault   string               `json:"fault,omitempty"`
 	Report  kv.MemberReport      `json:"report"`
 	Commits []stats.CommitSample `json:"marks"`
-	// Members is the member list. Older versions of Concord send neither Members nor Acknowledging.
-	Members []kv.Member `json:"members,omitempty"`
-	// Acknowledging lists the leader and the healthy members. It exists for older versions of
-	// Concord, which do not read Verdict. Only a leader sets Acknowledging and Verdict.
+	Members []kv.Member          `json:"members,omitempty"`
+	// Only a leader sets Acknowledging and Verdict. Acknowledging lists the leader and the healthy
+	// members. Members of 0.8.0 take a leader without it for one that does not work.
 	Acknowledging []kv.MemberID `json:"acknowledging,omitempty"`
 	Verdict       *verdict      `json:"verdict,omitempty"`
 	// Failures maps each other member that has stopped with an error to the text of that error.
@@ -70,24 +68,7 @@ type memberStatus struct {
 
 // leads reports whether the status s comes from a working leader. s can be nil.
 func (s *memberStatus) leads() bool {
-	if s == nil || s.Report.Role != kv.LeaderRole {
-		return false
-	}
-	isOlderProgram := s.Members == nil
-	return isOlderProgram || len(s.Acknowledging) > 0
-}
-
-// acknowledgedBy reports whether, according to the leader's status s, the member with this ID
-// acknowledges the leader's log entries.
-func (s *memberStatus) acknowledgedBy(id kv.MemberID) bool {
-	if s.Members != nil {
-		return slices.Contains(s.Acknowledging, id)
-	}
-	if id == s.Report.Member {
-		return true
-	}
-	p := peerReport(s, id) // an older program reports only its connections
-	return p != nil && p.Connected
+	return s != nil && s.Report.Role == kv.LeaderRole && s.Verdict != nil
 }
 
 func (rep *Reporter) memberStatus() *memberStatus {
@@ -240,15 +221,11 @@ func (rep *Reporter) requestStatus(ctx context.Context, m kv.Member) statusResul
 	if err != nil {
 		return statusResult{err: err}
 	}
-	result := statusResult{status: response.Status}
-	if response.Status.Now != 0 {
-		// Estimate the offset of the other member's clock. With equal clocks, its timestamp would
-		// lie between the sending of the request and now. The offset is how far the timestamp lies
-		// outside this interval.
-		theirs := time.UnixMilli(response.Status.Now)
-		result.clock = new(max(0, time.Until(theirs)) + min(0, theirs.Sub(sent)))
-	}
-	return result
+	// Estimate the offset of the other member's clock. With equal clocks, its timestamp would lie
+	// between the sending of the request and now. The offset is how far the timestamp lies outside
+	// this interval.
+	theirs := time.UnixMilli(response.Status.Now)
+	return statusResult{status: response.Status, clock: new(max(0, time.Until(theirs)) + min(0, theirs.Sub(sent)))}
 }
 
 // IsSilent reports whether the member m hangs: a request to it gets neither a response nor an
@@ -273,7 +250,7 @@ func newOverview(members []kv.Member, results []statusResult) (o kv.Overview) {
 	}
 	leader := byID[o.Leader]
 	o.Unconfirmed = !leader.leads()
-	if !o.Unconfirmed && leader.Verdict != nil {
+	if !o.Unconfirmed {
 		o.Tolerance = &leader.Verdict.Tolerance
 		o.Commits = leader.Verdict.Tolerance >= 0
 	}
@@ -286,7 +263,6 @@ func newOverview(members []kv.Member, results []statusResult) (o kv.Overview) {
 				view.RoundTrip = p.RoundTrip
 			}
 		}
-		view.Unacknowledged = !o.Unconfirmed && !leader.acknowledgedBy(m.ID)
 		if o.Tolerance != nil {
 			view.Fault = leader.Verdict.Members[m.ID].Fault
 			view.Unlinked = leader.Verdict.Members[m.ID].Unlinked

@@ -54,7 +54,7 @@ func (h *Host) admit(ctx context.Context, rule, prefix string) error {
 	if err := h.Path.Barrier(ctx, kv.Strong); err != nil {
 		return err
 	}
-	return cmp.Or(h.Authorize(ctx, kv.ManageCluster), h.Machine.RequireLevel(machine.Level3, rule))
+	return h.Authorize(ctx, kv.ManageCluster)
 }
 
 func (h *Host) Quotas(ctx context.Context) ([]kv.Quota, error) {
@@ -165,19 +165,13 @@ func (h *Host) RemoveSchema(ctx context.Context, prefix string) error {
 
 func (h *Host) admitSchema(ctx context.Context, prefix string) error {
 	err := h.admit(ctx, "a schema", prefix)
-	if errors.Is(err, kv.ErrPermissionDenied) && h.Machine.Settings().Level >= machine.Level4 {
+	if errors.Is(err, kv.ErrPermissionDenied) {
 		return machine.CheckSchemaOwner(new(h.Machine.Subject(h.Caller(ctx))), prefix)
 	}
 	return err
 }
 
 func (h *Host) changeSchema(ctx context.Context, s *kv.Schema) error {
-	if err := h.Machine.RequireLevel(machine.Level4, "a strict schema"); err != nil {
-		if !s.Strict {
-			_, err = h.Path.Propose(ctx, writepath.Options{}, func(dst []byte) []byte { return machine.EncodeSchema(dst, s) })
-		}
-		return err
-	}
 	steps := []*kv.Schema{s}
 	old := h.Machine.Schemas().Get(s.Prefix)
 	if old != nil {

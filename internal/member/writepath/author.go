@@ -26,8 +26,6 @@ func IsCluster(ctx context.Context) bool {
 // change and why ([kv.Author]), and the trace context.
 func (p *Path) appendTrailers(ctx context.Context, c *events.Call, cmd []byte) []byte {
 	cmd = machine.AppendCaller(cmd, 0, p.host.Caller(ctx))
-	if p.host.Machine.ClusterLevel() >= machine.HistoryLevel {
-		cmd = p.host.Machine.AppendAuthor(cmd, kv.AuthorOf(ctx))
-	}
+	cmd = p.host.Machine.AppendAuthor(cmd, kv.AuthorOf(ctx))
 	return c.AppendTrace(cmd)
 }

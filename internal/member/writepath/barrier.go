@@ -14,21 +14,26 @@ func (p *Path) Barrier(ctx context.Context, level kv.ReadLevel) error {
 		return err
 	}
 	switch {
+	case level == kv.Eventual && !p.hasLevel():
+		return cmp.Or(p.CheckHasData(), error(ErrLowLevel))
 	case level == kv.Eventual:
 		return p.CheckHasData()
 	case level == kv.Leader && p.replica.LeaderRead():
-		return nil
+		return p.AwaitLevel(ctx)
 	}
 	if err := p.CheckBlocked(); err != nil {
 		return err
 	}
-	err := p.replica.ReadIndex(ctx)
+	err := mapReadError(p.replica.ReadIndex(ctx))
 	if err == nil && !p.caughtUp.Load() {
 		p.caughtUp.Store(true)
 	}
+	if err == nil {
+		err = p.AwaitLevel(ctx)
+	}
 	// Check again that this member may serve requests. During the wait, its data may have been
 	// found to differ from that of the majority.
-	return cmp.Or(mapReadError(err), p.CheckServing())
+	return cmp.Or(err, p.CheckServing())
 }
 
 // DataBarrier waits like [Path.Barrier], and then fails if the voters have different data and it is

@@ -22,6 +22,11 @@ const (
 	// WithoutResources allows a proposal while this member lacks memory, disk space or its data
 	// directory.
 	WithoutResources
+	// BelowLevel allows a proposal before the cluster has the feature level at which members serve.
+	BelowLevel
+
+	// Always is for the commands with which the cluster maintains itself.
+	Always = DuringConflict | DuringQuarantine | WithoutResources | BelowLevel
 )
 
 // CheckConflict returns an error while a conflict with another cluster forbids writes.

@@ -9,6 +9,7 @@
 //
 //	check                                                     exception
 //	no conflict with another cluster forbids writes           DuringConflict, ConflictChecked
+//	the cluster has the level at which members serve          BelowLevel
 //	the member is not quarantined                             DuringQuarantine
 //	the feature level of the cluster allows the command       none
 //	the member has memory, disk space and its data directory  WithoutResources

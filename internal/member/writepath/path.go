@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"sync/atomic"
+	"time"
 
 	"github.com/concord-kv/concord/internal/member/events"
 	"github.com/concord-kv/concord/internal/replica"
@@ -16,6 +17,11 @@ import (
 type Host struct {
 	ID   kv.MemberID
 	Done <-chan struct{} // closed when the member has ended
+
+	// Level is the feature level from which the member serves. A request waits for it at most
+	// LevelTimeout.
+	Level        uint32
+	LevelTimeout time.Duration
 
 	Machine *machine.Machine
 	WAL     *wal.Log

@@ -35,6 +35,9 @@ func (p *Path) Propose(ctx context.Context, o Options, encode func([]byte) []byt
 	if err := p.checkConflict(o.Except); err != nil {
 		return nil, err
 	}
+	if err := p.checkLevel(ctx, o.Except); err != nil {
+		return nil, err
+	}
 	buf := commandBuffers.Get().(*[]byte)
 	cmd := p.appendTrailers(ctx, o.Call, encode((*buf)[:0]))
 	result, err := p.submit(ctx, o, cmd)
@@ -102,6 +105,9 @@ func (p *Path) ProposeAsLeader(ctx context.Context, term kv.Term, cmd []byte, ex
 }
 
 func (p *Path) submitInTerm(ctx context.Context, term kv.Term, cmd []byte, except Exception) (any, error) {
+	if err := p.checkLevel(ctx, except); err != nil {
+		return nil, err
+	}
 	if err := cmp.Or(p.checkConflict(except), p.checkCommand(cmd, except)); err != nil {
 		return nil, err
 	}
@@ -112,10 +118,12 @@ func (p *Path) submitInTerm(ctx context.Context, term kv.Term, cmd []byte, excep
 	return p.checkResult(result, except)
 }
 
-// ProposeConfChange checks and proposes a change of the members. The caller checks the feature
-// level, which depends on the kind of the change. Errors of package replica are returned unchanged,
-// so that the caller can tell which are temporary; see [MapError].
+// ProposeConfChange checks and proposes a change of the members. Errors of package replica are
+// returned unchanged, so that the caller can tell which are temporary; see [MapError].
 func (p *Path) ProposeConfChange(ctx context.Context, conf replica.ConfChange, except Exception) error {
+	if err := p.checkLevel(ctx, except); err != nil {
+		return err
+	}
 	if err := cmp.Or(p.checkConflict(except), p.checkQuarantine(except), p.checkResources(except)); err != nil {
 		return err
 	}

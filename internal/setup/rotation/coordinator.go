@@ -49,9 +49,6 @@ func (s *service) Rotate(ctx context.Context, r kv.KeyRotation) (result kv.KeyRo
 	if s.Files == nil {
 		return result, refusal(s.Name, s.Refusal)
 	}
-	if err := s.host.CheckLevel(); err != nil {
-		return result, err
-	}
 	err = s.step(ctx, r, &result)
 	if failed, ok := errors.AsType[*awaited](err); ok {
 		result, err = kv.KeyRotationResult{Step: kv.KeysAwaited, Members: failed.members, Reasons: failed.reasons}, nil

@@ -86,7 +86,7 @@ func (m *Machine) runMachineToken(d *decoder) any {
 	if d.end() != nil {
 		return nil
 	}
-	if err := m.RequireLevel(Level3, "the token of a machine"); err != nil {
+	if err := m.requireLevel(Level3, "the token of a machine"); err != nil {
 		return err
 	}
 	if !m.access.caller.IsRoot() {

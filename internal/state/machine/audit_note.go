@@ -13,7 +13,7 @@ func (m *Machine) runAuditNote(d *decoder) any {
 	if d.end() != nil {
 		return nil
 	}
-	if err := m.RequireLevel(Level4, "a note in the audit"); err != nil {
+	if err := m.requireLevel(Level4, "a note in the audit"); err != nil {
 		return err
 	}
 	m.audit(action, target, details)

@@ -112,7 +112,7 @@ func (m *Machine) runBackupSchedule(d *decoder) any {
 	if d.end() != nil {
 		return nil
 	}
-	if err := m.RequireLevel(Level3, "a stored backup schedule"); err != nil {
+	if err := m.requireLevel(Level3, "a stored backup schedule"); err != nil {
 		return err
 	}
 	c := *m.config.Load()

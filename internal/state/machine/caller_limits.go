@@ -49,7 +49,7 @@ func (m *Machine) runTokenLimits(d *decoder) any {
 	if d.end() != nil {
 		return nil
 	}
-	if err := m.RequireLevel(Level3, "a limit of a token"); err != nil {
+	if err := m.requireLevel(Level3, "a limit of a token"); err != nil {
 		return err
 	}
 	next, err := m.AuthTables().LimitAccessToken(&m.access.caller, id, l)

@@ -44,7 +44,7 @@ func (m *Machine) runRetireKeys(d *decoder) any {
 	if d.end() != nil {
 		return nil
 	}
-	if err := m.RequireLevel(Level4, "the record of retired keys"); err != nil {
+	if err := m.requireLevel(Level4, "the record of retired keys"); err != nil {
 		return err
 	}
 	m.retire(keys)

@@ -47,7 +47,7 @@ func (m *Machine) runTrust(d *decoder) any {
 		return nil
 	}
 	next, err := m.AuthTables().WithTrust(&c, &m.access.caller)
-	if err := cmp.Or(m.RequireLevel(Level4, "an issuer"), err); err != nil {
+	if err := cmp.Or(m.requireLevel(Level4, "an issuer"), err); err != nil {
 		return err
 	}
 	m.applied.hash.bytes(data)

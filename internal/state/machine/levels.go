@@ -2,15 +2,23 @@ package machine
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/concord-kv/concord/kv"
 )
 
 // A feature level is a generation of commands and formats. Each member record contains the level of
 // the member's program. The feature level of the cluster (the cluster level) is a replicated
-// setting. It rises when an operator enables a feature that needs a higher level, and only if all
-// members support that level. A member does not propose a command that needs a higher level. So
-// members can be upgraded one at a time, and downgraded until the cluster level rises.
+// setting, which rises only if all members support the new level. A member does not propose a
+// command that needs a higher level. So members can be upgraded one at a time, and downgraded until
+// the cluster level rises.
+//
+// The branches of this package for the levels below ServingLevel exist for stored data: old log
+// entries must give the same state and hash as they did. Members of 0.8.0 also apply such entries.
+
+// ServingLevel is the lowest feature level at which a member serves clients. A cluster with a lower
+// level raises itself to it. The previous release must support it, so that an upgrade can be undone.
+const ServingLevel = Level5
 
 // ProgramLevel is the highest feature level that this program supports. All commands and formats
 // that one release introduces share one level. When you add a command, enter its level in
@@ -86,9 +94,55 @@ func (m *Machine) SetInitialLevel(level uint32) {
 	m.setConfig(&c)
 }
 
-// RequireLevel returns [kv.ErrLevelTooLow] if the cluster's feature level is below level. The
+// MembersBelow returns the members whose entries show a program without the given feature level. It
+// omits members that have never started.
+func (m *Machine) MembersBelow(level uint32) []kv.Member {
+	return slices.DeleteFunc(m.Members(), func(member kv.Member) bool {
+		neverStarted := member.Level == 0 && member.Name == ""
+		return member.Level >= level || neverStarted
+	})
+}
+
+// EncodeMemberLevels encodes a command that sets the feature level in the entries of the members.
+func EncodeMemberLevels(dst []byte, members []kv.Member, level uint32) []byte {
+	updates := make([]kv.Member, len(members))
+	for i, m := range members {
+		updates[i] = kv.Member{ID: m.ID, Level: level, Version: m.Version}
+	}
+	return EncodeUpdateMember(dst, updates...)
+}
+
+// EncodeRaise encodes a command that raises the cluster level.
+func (m *Machine) EncodeRaise(dst []byte, level uint32) []byte {
+	c := SettingsChange{Level: &level}
+	voters := len(slices.DeleteFunc(m.Members(), func(member kv.Member) bool { return member.Learner }))
+	reaches3 := m.ClusterLevel() < Level3 && level >= Level3
+	odd := (voters - 1) | 1 // rounded down to an odd number
+	// Raise the target number of voters if the cluster already has more. The autopilot would
+	// otherwise demote the extra voters once the cluster reaches feature level 3, although an
+	// operator has promoted them.
+	if reaches3 && m.Settings().Voters == 0 && odd > m.VoterTarget() {
+		c.Voters = &odd
+	}
+	return EncodeSettings(dst, c)
+}
+
+// RaiseOffline raises a restored state to [ServingLevel]; see [Machine.ApplyOffline].
+func (m *Machine) RaiseOffline() error {
+	if m.ClusterLevel() >= ServingLevel {
+		return nil
+	}
+	if outdated := m.MembersBelow(ServingLevel); len(outdated) > 0 {
+		if err := m.ApplyOffline(EncodeMemberLevels(nil, outdated, ServingLevel)); err != nil {
+			return err
+		}
+	}
+	return m.ApplyOffline(m.EncodeRaise(nil, ServingLevel))
+}
+
+// requireLevel returns [kv.ErrLevelTooLow] if the cluster's feature level is below level. The
 // argument feature names the requested feature in the error message.
-func (m *Machine) RequireLevel(level uint32, feature string) error {
+func (m *Machine) requireLevel(level uint32, feature string) error {
 	return requireLevel(m.ClusterLevel(), level, feature)
 }
 

@@ -106,7 +106,7 @@ func (m *Machine) runQuota(d *decoder) any {
 	if d.end() != nil {
 		return nil
 	}
-	if err := m.RequireLevel(Level3, "a quota"); err != nil {
+	if err := m.requireLevel(Level3, "a quota"); err != nil {
 		return err
 	}
 	action := "quota set"

@@ -108,7 +108,7 @@ func (m *Machine) runSchema(d *decoder) any {
 		return kv.ErrSchemaNotFound
 	}
 	schemas, err := m.Schemas().with(&next, 0)
-	if err = cmp.Or(m.RequireLevel(Level3, "a schema"), err); err != nil {
+	if err = cmp.Or(m.requireLevel(Level3, "a schema"), err); err != nil {
 		return err
 	}
 	m.setSchemas(schemas, []kv.Schema{next}, "")

@@ -49,7 +49,7 @@ func (m *Machine) runSecretKeys(d *decoder) any {
 	if d.end() != nil {
 		return nil
 	}
-	if err := m.RequireLevel(Level4, "a rule for secret keys"); err != nil {
+	if err := m.requireLevel(Level4, "a rule for secret keys"); err != nil {
 		return err
 	}
 	c := *m.config.Load()

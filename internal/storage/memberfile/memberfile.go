@@ -69,7 +69,7 @@ type File struct {
 	// despite its lost log.
 	LossIsFinal bool `json:"lost_final,omitempty"`
 	// HealedAt is when the member last discarded damaged data without an operator, in seconds
-	// since 1970. Using this field requires feature level 4.
+	// since 1970.
 	HealedAt int64 `json:"healed_at,omitempty"`
 	// StartCount is the number of times that the member has started. If this number decreases, the
 	// data directory was replaced by an old copy.

@@ -66,8 +66,6 @@ type Decision struct {
 //
 // Decide skips an action after which the cluster would tolerate fewer failures, and explains this;
 // see keepsFaultTolerance. The only exception is a step towards a lower target.
-//
-// Without CanDemote, dead voters are removed instead of demoted, and no other voter loses its vote.
 func Decide(v View) Decision {
 	var d Decision
 	c := newCluster(&v)
@@ -176,7 +174,7 @@ func newCluster(v *View) *cluster {
 func (c *cluster) hasMajorityInContact() bool { return c.respondingVoters >= quorum(len(c.voters)) }
 
 // mayRemove reports whether a majority of the voters works. Otherwise the joint configuration may
-// need a removed member, which older programs disconnect at once.
+// need a removed member.
 func (c *cluster) mayRemove() bool { return c.workingVoters >= quorum(len(c.voters)) }
 
 // inContact reports whether the leader has received a message from the member within
@@ -201,8 +199,7 @@ func (v *View) works(m *Member) bool { return v.inContact(m) && m.Fault == repli
 func (v *View) silence(m *Member) time.Duration {
 	// After an outage of the whole cluster, each member first gets time to connect.
 	hadTimeToConnect := m.SilentFor >= v.steadyAfter() && v.outOfContact(m)
-	// Without demotions, a dead member loses its data, so only this leader's observation counts.
-	if !hadTimeToConnect || !v.CanDemote {
+	if !hadTimeToConnect {
 		return m.SilentFor
 	}
 	return max(m.SilentFor, m.AbsentFor)
@@ -258,7 +255,7 @@ func (v *View) isCandidate(learner *Member) bool { return v.inContact(learner) &
 // canStay reports whether a replaced voter can stay in the cluster as a learner.
 func (c *cluster) canStay(voter *Member) bool {
 	// A voter without a name has never started.
-	return c.CanDemote && voter.Name != "" && !slices.ContainsFunc(c.learners, func(m *Member) bool { return shareAddr(m, voter) })
+	return voter.Name != "" && !slices.ContainsFunc(c.learners, func(m *Member) bool { return shareAddr(m, voter) })
 }
 
 // takeVote plans to demote the voter to a learner, and adds this step to the given Action. If a
@@ -293,13 +290,10 @@ func (c *cluster) restoreVote(d *Decision) (action *Action) {
 }
 
 // reduceVoters demotes voters if there are more than TargetVoters.
-func (c *cluster) reduceVoters(d *Decision) *Action {
+func (c *cluster) reduceVoters(*Decision) *Action {
 	n := len(c.voters)
 	if n <= c.TargetVoters {
 		return nil
-	}
-	if !c.CanDemote {
-		return c.removeExtraVoters(d)
 	}
 	action, remaining := &Action{}, c.voters
 	var demoted []*Member
@@ -318,23 +312,6 @@ func (c *cluster) reduceVoters(d *Decision) *Action {
 	action.Reason = fmt.Sprintf("%s the vote, because the cluster has %d voters and needs %d",
 		labels(demoted, "loses", "lose"), n, c.TargetVoters)
 	return action
-}
-
-// removeExtraVoters removes dead voters while there are more voters than TargetVoters.
-func (c *cluster) removeExtraVoters(d *Decision) *Action {
-	n := len(c.voters)
-	count := min(len(c.deadVoters), n-c.TargetVoters)
-	if count > 0 && (n-count)%2 == 0 {
-		count--
-	}
-	if count <= 0 {
-		d.explain("the cluster has %d voters and needs %d, but demotions need feature level 3: raise the level, or remove members",
-			n, c.TargetVoters)
-		return nil
-	}
-	removed := c.deadVoters[:count]
-	reason := fmt.Sprintf("%s: removed, because the cluster has %d voters and needs %d", formatSilence(removed), n, c.TargetVoters)
-	return &Action{Remove: ids(removed...), Reason: reason}
 }
 
 // replaceDeadVoter returns an action that replaces one dead voter by a learner.

@@ -70,12 +70,16 @@ func parseView(t testing.TB, targetVoters int, text string) View {
 	return v
 }
 
-// String returns the promoted and removed members.
+// String returns the promoted (+), removed (-) and demoted (~) members.
 func (a *Action) String() string {
 	if a == nil {
 		return "none"
 	}
-	return fmt.Sprintf("+%d -%d", a.Promote, a.Remove)
+	text := fmt.Sprintf("+%d -%d", a.Promote, a.Remove)
+	if len(a.Demote) > 0 {
+		text += fmt.Sprintf(" ~%d", a.Demote)
+	}
+	return text
 }
 
 var decideTests = []struct {
@@ -115,22 +119,21 @@ var decideTests = []struct {
 
 	// A learner replaces a dead voter.
 	{3, "v1 v2 v3:59s l4", "none", "n3 (3) has not responded for 59s; after 1m, a learner can replace it"},
-	{3, "v1 v2 v3:1m l4", "+[4] -[3]", "n3 (3) has not responded for 1m: n4 (4) replaces it"},
+	{3, "v1 v2 v3:1m l4", "+[4] -[] ~[3]", "n3 (3) has not responded for 1m: n4 (4) replaces it"},
 	{3, "v1 v2 v3:1m l4/3", "none", "n3 (3) has not responded for 1m, and there is no learner that has caught up"},
 	{3, "v1 v2 v3:1m l4:1100ms", "none", "there is no learner that has caught up"},
 	{3, "v1 v2 v3:1m", "none", "there is no learner that has caught up"},
-	{5, "v1 v2:2m v3 v4 v5:3m l6 l7", "+[6] -[5]", ""},
-	{5, "v1 v2:2m v3 v4 v5:3m l6", "+[6] -[5]", ""},
+	{5, "v1 v2:2m v3 v4 v5:3m l6 l7", "+[6] -[] ~[5]", ""},
+	{5, "v1 v2:2m v3 v4 v5:3m l6", "+[6] -[] ~[5]", ""},
 	{3, "v1 v2:2m", "none", "only 1 of 2 voters respond"},
 
-	// There are more voters than the target: dead voters are removed, if their
-	// number is odd afterwards.
-	{3, "v1 v2 v3 v4", "none", "demotions need feature level 3"},
-	{3, "v1 v2 v3 v4:2m", "+[] -[4]", "n4 (4) has not responded for 2m: removed, because the cluster has 4 voters and needs 3"},
-	{3, "v1 v2 v3 v4:2m l5", "+[] -[4]", ""},
-	{3, "v1 v2 v3 v4 v5:2m", "none", "n5 (5) has not responded for 2m, and there is no learner"},
-	{3, "v1 v2 v3 v4:3m v5:2m", "+[] -[4 5]", "n4 (4) and n5 (5) have not responded for 2m"},
-	{3, "v1 v2 v3 v4:30s v5:2m", "none", "n4 (4) has not responded for 30s"},
+	// There are more voters than the target: the silent ones are demoted first.
+	{3, "v1 v2 v3 v4", "+[] -[] ~[2]", "n2 (2) loses the vote"},
+	{3, "v1 v2 v3 v4:2m", "+[] -[] ~[4]", "n4 (4) loses the vote, because the cluster has 4 voters and needs 3"},
+	{3, "v1 v2 v3 v4:2m l5", "+[] -[] ~[4]", ""},
+	{3, "v1 v2 v3 v4 v5:2m", "+[] -[] ~[5 2]", "n5 (5) and n2 (2) lose the vote"},
+	{3, "v1 v2 v3 v4:3m v5:2m", "+[] -[] ~[4 5]", ""},
+	{3, "v1 v2 v3 v4:30s v5:2m", "+[] -[] ~[5 4]", ""},
 
 	// Dead learners are removed.
 	{3, "v1 v2 v3 l4:59s", "none", ""},
@@ -161,7 +164,7 @@ func TestLearnerReplacesItsNamesake(t *testing.T) {
 		v.Members[5].PeerAddrs = []string{"moved:2380"}
 		var got []kv.MemberID
 		if a := Decide(v).Action; a != nil {
-			got = a.Remove
+			got = a.Demote
 		}
 		if !slices.Equal(got, want) {
 			t.Errorf("%s: got the replaced voters %v, want %v", cluster, got, want)
@@ -186,24 +189,18 @@ func TestDecideWithoutWorkingMajority(t *testing.T) {
 	const waits = "only 1 of 3 voters work, so this change waits: "
 	for _, test := range []struct {
 		cluster     string
-		canDemote   bool
 		action      string
 		explanation string
 	}{
-		{"v1 v2 v3:9m l4=n3 l5", true, "+[5] -[] demotes [2]", "(n2 does not apply the log in time): n5 (5) replaces it"},
-		{"v1 v2 v3:9m? l5", true, "+[5] -[] demotes [2]", "n5 (5) replaces it"},
-		{"v1 v2 v3:9m l5", true, "+[5] -[] demotes [3]", "n3 (3) has not responded for 9m: n5 (5) replaces it"},
-		{"v1 v2 v3:9m l4=n3", true, "none", waits + "n3 (4) has rejoined without its data"},
-		{"v1 v2 v3:9m l5", false, "none", waits + "n3 (3) has not responded for 9m: n5 (5) replaces it"},
+		{"v1 v2 v3:9m l4=n3 l5", "+[5] -[] ~[2]", "(n2 does not apply the log in time): n5 (5) replaces it"},
+		{"v1 v2 v3:9m? l5", "+[5] -[] ~[2]", "n5 (5) replaces it"},
+		{"v1 v2 v3:9m l5", "+[5] -[] ~[3]", "n3 (3) has not responded for 9m: n5 (5) replaces it"},
+		{"v1 v2 v3:9m l4=n3", "none", waits + "n3 (4) has rejoined without its data"},
 	} {
 		v := parseView(t, 3, test.cluster)
-		v.CanDemote = test.canDemote
 		v.Members[1].Fault, v.Members[1].FailedFor = replica.FaultApply, deadAfter
 		d := Decide(v)
 		action := d.Action.String()
-		if d.Action != nil {
-			action += fmt.Sprintf(" demotes %d", d.Action.Demote)
-		}
 		if explanation := strings.Join(d.Explanation, "; "); action != test.action || !strings.Contains(explanation, test.explanation) {
 			t.Errorf("%q: got %s with the explanation %q, want %s with %q", test.cluster, action, explanation, test.action, test.explanation)
 		}
@@ -317,10 +314,11 @@ func checkAction(v *View, a *Action) error {
 	for i := range v.Members {
 		m := &v.Members[i]
 		promoted, removed := slices.Contains(a.Promote, m.ID), slices.Contains(a.Remove, m.ID)
+		demoted := slices.Contains(a.Demote, m.ID)
 		if !m.Learner {
 			before = append(before, m)
 		}
-		if (!m.Learner || promoted) && !removed {
+		if (!m.Learner || promoted) && !removed && !demoted {
 			after = append(after, m)
 		}
 		if promoted && (!m.Learner || removed || !m.CaughtUp || m.SilentFor >= v.ContactTimeout || m.Name == "") {
@@ -331,6 +329,12 @@ func checkAction(v *View, a *Action) error {
 		}
 		if removed && m.SilentFor < v.DeadAfter && !slices.ContainsFunc(a.Promote, func(id kv.MemberID) bool { return find(id).Name == m.Name }) {
 			return fmt.Errorf("member %v is not dead and has not rejoined, and must not be removed", m.ID)
+		}
+	}
+	shrinksToTarget := len(before) > v.TargetVoters && len(after) < len(before)
+	for _, id := range a.Demote {
+		if m := find(id); m.Learner || !shrinksToTarget && m.SilentFor < v.DeadAfter {
+			return fmt.Errorf("member %v is not a dead voter, and must not be demoted", m.ID)
 		}
 	}
 	toleratedFailures := func(voters []*Member) int {
@@ -345,7 +349,7 @@ func checkAction(v *View, a *Action) error {
 	switch from, to := toleratedFailures(before), toleratedFailures(after); {
 	case from < 0:
 		return fmt.Errorf("there was no majority in contact")
-	case to < from:
+	case to < 0, to < from && !shrinksToTarget:
 		return fmt.Errorf("the cluster tolerates %d failures after it, and %d before", to, from)
 	}
 	if len(after)%2 == 0 && len(after) != len(before) {

@@ -57,22 +57,10 @@ func (v *View) HasMajority() bool {
 // heirs returns the learners that could replace a voter that wants to stop or leave. These learners
 // may still have to catch up first.
 func (c *cluster) heirs(voter *Member) []*Member {
-	if !departs(voter) {
-		return nil
-	}
-	if !c.canStay(voter) && !c.mayPromoteBeforeLeave(voter) {
+	if !departs(voter) || !c.canStay(voter) {
 		return nil
 	}
 	return slices.DeleteFunc(slices.Clone(c.learners), func(m *Member) bool { return !c.isHeir(m, voter) })
-}
-
-// mayPromoteBeforeLeave reports whether to promote a learner now, to replace a voter that is
-// leaving. This is needed only below feature level 3, where voters cannot be demoted.
-func (c *cluster) mayPromoteBeforeLeave(voter *Member) bool {
-	leavesNow := voter.Departure == replica.Leaving && c.inContact(voter)
-	// Promote a learner only while the number of voters is odd. An even number means that the
-	// leaving voter's replacement was already promoted: 3 voters have become 4.
-	return !c.CanDemote && leavesNow && len(c.voters)%2 == 1
 }
 
 func (c *cluster) isHeir(learner, voter *Member) bool {
@@ -134,12 +122,10 @@ func (c *cluster) handOver(*Decision) *Action {
 	if heir == nil {
 		return nil
 	}
-	action := &Action{Promote: ids(heir), Reason: fmt.Sprintf("%s stops: %s takes its vote", label(voter), label(heir))}
-	action.Urgent = c.losesMajority()
-	if !c.CanDemote {
-		return action
+	action := &Action{
+		Promote: ids(heir), Demote: ids(voter), Urgent: c.losesMajority(),
+		Reason: fmt.Sprintf("%s stops: %s takes its vote", label(voter), label(heir)),
 	}
-	action.Demote = ids(voter)
 	if voter.ID == c.Self {
 		return cmp.Or(c.yield(voter), action)
 	}

@@ -14,7 +14,6 @@ import (
 // viewWithLearners has the voters 1 to 3 in the zones a to c, and learners in zone c.
 func viewWithLearners(count int) View {
 	v := View{Self: 1, Enabled: true, TargetVoters: 3, ContactTimeout: time.Second, DeadAfter: time.Minute, RemoveAfter: time.Hour}
-	v.CanDemote = true
 	for i := range 3 + count {
 		entry := kv.Member{ID: kv.MemberID(i + 1), Name: fmt.Sprint("n", i+1), Zone: string(rune('a' + min(i, 2))), Learner: i > 2}
 		v.Members = append(v.Members, Member{Member: entry, CaughtUp: true})

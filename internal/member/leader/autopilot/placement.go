@@ -86,7 +86,7 @@ func (c *cluster) leastUseful(voters []*Member, selected func(*Member) bool) *Me
 //
 // A swap never harms a more important goal, so the swaps come to an end.
 func (c *cluster) moveVote(d *Decision) *Action {
-	if !c.CanDemote || c.workingVoters < len(c.voters) {
+	if c.workingVoters < len(c.voters) {
 		return nil
 	}
 	steady := slices.DeleteFunc(slices.Clone(c.promotable), func(m *Member) bool { return !m.Steady })

@@ -47,7 +47,7 @@ func TestDecideWithDemotions(t *testing.T) {
 		{3, "d", "v1@a v2@b v3@c", "", "no voter of that zone responds"},
 	} {
 		v := parseView(t, test.targetVoters, test.cluster)
-		v.CanDemote, v.RemoveAfter, v.LeaderZone = true, time.Hour, test.leaderZone
+		v.RemoveAfter, v.LeaderZone = time.Hour, test.leaderZone
 		if test.cluster == "v1 v2 v3 v4" || test.leaderZone == "d" {
 			v.LastPromoted = 2
 		}

@@ -36,9 +36,6 @@ type View struct {
 	DeadAfter time.Duration
 	// RemoveAfter is the time without a message after which a dead learner is removed.
 	RemoveAfter time.Duration
-	// CanDemote is true if the feature level of the cluster allows a voter to be demoted to a
-	// learner. Otherwise a voter can only be removed.
-	CanDemote bool
 	// LeaderZone is the zone in which the leader should be, or empty.
 	LeaderZone string
 	// LastPromoted is the ID of the most recently promoted voter, or 0. The autopilot prefers to
@@ -133,11 +130,8 @@ func (v *View) ReadSettings(m *machine.Machine) {
 	v.TargetVoters = m.VoterTarget()
 	v.DeadAfter = s.DeadAfter
 	v.LeaderZone = s.LeaderZone
-	v.CanDemote = s.Level >= machine.Level3
-	if v.CanDemote {
-		v.RemoveAfter = cmp.Or(s.RemoveAfter, machine.DefaultRemoveAfter)
-		v.LastPromoted = m.LastPromoted()
-	}
+	v.RemoveAfter = cmp.Or(s.RemoveAfter, machine.DefaultRemoveAfter)
+	v.LastPromoted = m.LastPromoted()
 }
 
 // Changes converts the action to the membership changes that must be proposed to the state machine
