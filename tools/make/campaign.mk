@@ -87,8 +87,8 @@ deployments: ## under load, replace three copies of an embedding program DEPLOYM
 rotation: ## change the cluster secret of three members twice while clients write; no write may fail
 	go test -tags long ./cmd/concord -run '^TestRotation$$' -count=1 -v -timeout 30m
 
-upgrade: ## upgrade a cluster from each released commit member by member while clients write, and with sick members
-	go -C test/programs run ./upgrade
+upgrade: ## upgrade clusters of the last release member by member while clients write, and stopped clusters of 0.1.0 and 0.7.0
+	go -C test/programs run ./upgrade -release $$(sed -n 's/^LAST_RELEASE = //p' Makefile) -earlier 97e1580,8b62ebde
 
 FORMATIONS ?= 20
 bootstrap: ## form FORMATIONS (20) clusters of processes in network namespaces, lose a disk and change all addresses, with seed SEED (1); needs root and iproute2

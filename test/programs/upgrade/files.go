@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -28,21 +27,17 @@ func (t *upgradeTest) openFiles(ctx context.Context) error {
 	defer release()
 	type session struct{ program, start, commands string }
 	serve, at := "serve --client-addr "+addr+" --data-dir ", " --endpoints "+addr
+	machine := "init machine --start --host 127.0.0.1 --data-dir secure --client-addr " + addr + " --peer-addr " + peer
+	const profile = " --profile ./machine"
 	sessions := []session{
 		{t.released, serve + "plain", "put k v" + at + ";backup create file.backup" + at},
 		{t.Program, serve + "plain", "get k" + at + ";backup restore file.backup --data-dir from-file"},
 		{t.Program, serve + "from-file", "get k" + at},
-	}
-	// Not every old release supports scheduled backups, client profiles and 'init --start'.
-	if t.hasHistory {
-		machine := "init machine --start --host 127.0.0.1 --data-dir secure --client-addr " + addr + " --peer-addr " + peer
-		const profile = " --profile ./machine"
-		sessions = append(sessions,
-			session{t.released, serve + "from-file --backup-to scheduled", "backup verify scheduled"},
-			session{t.Program, serve + "plain", "get k" + at + ";backup restore scheduled --data-dir from-schedule"},
-			session{t.Program, serve + "from-schedule", "get k" + at},
-			session{t.released, machine, "put k v" + profile},
-			session{t.Program, machine, "get k" + profile + ";history k" + profile + ";cluster invite" + profile})
+		{t.released, serve + "from-file --backup-to scheduled", "backup verify scheduled"},
+		{t.Program, serve + "plain", "get k" + at + ";backup restore scheduled --data-dir from-schedule"},
+		{t.Program, serve + "from-schedule", "get k" + at},
+		{t.released, machine, "put k v" + profile},
+		{t.Program, machine, "get k" + profile + ";history k" + profile + ";cluster invite" + profile},
 	}
 	for _, s := range sessions {
 		if err := t.withMember(ctx, s.program, s.start, strings.Split(s.commands, ";")); err != nil {
@@ -58,10 +53,8 @@ func (t *upgradeTest) openFiles(ctx context.Context) error {
 func (t *upgradeTest) withMember(ctx context.Context, program, start string, commands []string) (err error) {
 	command := func(args string) *exec.Cmd {
 		cmd := exec.CommandContext(ctx, program, strings.Fields(args)...)
-		cmd.Dir, cmd.Env = t.Dir, os.Environ()
-		if t.hasHistory { // earlier releases reject unknown variables
-			cmd.Env = append(cmd.Env, "CONCORD_PROFILE_DIR="+filepath.Join(t.Dir, "profiles"), "CONCORD_DNS_ADDR=off")
-		}
+		cmd.Dir = t.Dir
+		cmd.Env = t.environment()
 		if strings.HasPrefix(args, "init ") {
 			cmd.Env = append(cmd.Env, "CONCORD_NO_MULTICAST=true")
 		}

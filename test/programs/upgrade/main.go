@@ -1,18 +1,16 @@
-// Command upgrade tests a rolling upgrade from each released version of Concord to the version
-// in the current directory. It builds the released version from the history of git.
+// Command upgrade tests the upgrade to the version in the current directory. It builds the released
+// programs from the history of git.
 //
-// The program replaces three released members one after the other while clients write. It stops a
-// member as soon as 'concord cluster status' reports that the next member can be replaced. It
-// downgrades to the released version during the upgrade, and also afterwards if the status reports
-// that this is possible. No write may fail, and each member must return every write. A second test
-// enables history after the upgrade. A third test forms a new cluster from members of both
-// versions, and a fourth opens backups and profiles. For version 0.4.0 and later, the second test
-// upgrades, downgrades and upgrades again instead, with clean stops and kills.
+// From the previous release, it replaces members one after the other while clients write, and stops
+// each as soon as 'concord cluster status' permits that. It also returns to the released version,
+// during the upgrade and after it. No write may fail, and each member must return every write. It
+// does this at the feature levels 1 and 5, with 'concord etcd', with kills, with an absent voter,
+// and while a member is quarantined or paused at its memory limit.
 //
-// From version 0.5.0 and later, it also upgrades and downgrades while one member is quarantined or
-// paused at its memory limit.
+// Beside members of an earlier release, the new program must refuse to start. It must work after
+// all of them have stopped.
 //
-//	go -C test/programs run ./upgrade
+//	go -C test/programs run ./upgrade -release d6a10fdc -earlier 97e1580
 package main
 
 import (
@@ -25,7 +23,6 @@ import (
 	"os/signal"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"time"
 
@@ -35,75 +32,69 @@ import (
 // timeout limits each wait for the cluster.
 const timeout = time.Minute
 
-// These lists name the old releases, so that each new release gets all tests.
-var (
-	beforeVersion4 = []string{"97e1580", "a1e7b4b0", "0d2ee2be", "44bcdec4"}
-	beforeVersion5 = slices.Concat(beforeVersion4, []string{"bdbc6257"})
-)
-
 // upgradeTest contains the state of the upgrade test. Each member of its cluster runs either the
 // old or the new version of Concord.
 type upgradeTest struct {
 	cluster.Workspace // contains the new program
 	released          string
-	hasHistory        bool   // the released program has feature level 2
-	withRoundTrip     bool   // the released program is version 0.4.0 or later
-	withSick          bool   // the released program is version 0.5.0 or later
-	name              string // of the current cluster
-	*cluster.Cluster         // the current cluster
+	name              string   // of the current cluster
+	flags             []string // with which its members form it
+	*cluster.Cluster           // the current cluster
 }
 
 func main() {
 	var t upgradeTest
 	t.AddFlags()
-	release := flag.String("release", "*", "released commit, or a pattern for the commits in surface/released")
-	flag.StringVar(&t.released, "released-binary", "", "program of the released version (default: build it from the commit)")
+	release := flag.String("release", "", "commit of the previous release")
+	earlier := flag.String("earlier", "", "commits of earlier releases, separated by commas")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
-	if err := t.run(ctx, *release); err != nil {
+	if err := t.run(ctx, *release, *earlier); err != nil {
 		fmt.Fprintln(os.Stderr, "upgrade:", err)
 		os.Exit(1)
 	}
 }
 
-func (t *upgradeTest) run(ctx context.Context, release string) error {
+func (t *upgradeTest) run(ctx context.Context, release, earlier string) error {
+	if release == "" && earlier == "" {
+		return errors.New("specify -release or -earlier")
+	}
 	if err := t.Prepare(ctx); err != nil {
 		return err
 	}
-	lists, _ := filepath.Glob("test/programs/surface/released/" + release + ".txt")
-	if len(lists) == 0 || len(lists) > 1 && t.released != "" {
-		return fmt.Errorf("-release %s matches %d commits in test/programs/surface/released", release, len(lists))
+	if release != "" {
+		if err := t.from(ctx, release, (*upgradeTest).testPreviousRelease); err != nil {
+			return err
+		}
 	}
-	for _, list := range lists {
-		commit := strings.TrimSuffix(filepath.Base(list), ".txt")
-		fmt.Println("upgrade from", commit)
-		one := *t
-		one.Dir = filepath.Join(t.Dir, commit)
-		if err := os.Mkdir(one.Dir, 0o700); err != nil {
+	for commit := range strings.FieldsFuncSeq(earlier, func(r rune) bool { return r == ',' }) {
+		if err := t.from(ctx, commit, (*upgradeTest).testEarlierRelease); err != nil {
 			return err
-		}
-		if one.released == "" {
-			one.released = filepath.Join(one.Dir, "concord-released")
-			if err := cluster.BuildCommit(ctx, commit, filepath.Join(one.Dir, "released-source"), one.released); err != nil {
-				return err
-			}
-		}
-		surface, err := os.ReadFile(list)
-		if err != nil {
-			return err
-		}
-		one.withRoundTrip = !slices.Contains(beforeVersion4, commit)
-		one.withSick = !slices.Contains(beforeVersion5, commit)
-		one.hasHistory = strings.Contains(string(surface), "\ncommand concord undo\n")
-		if err := one.test(ctx); err != nil {
-			return fmt.Errorf("%w (data and logs are in %s)", err, one.Dir)
 		}
 	}
 	return t.Remove()
 }
 
-func (t *upgradeTest) test(ctx context.Context) error {
+// from builds a released commit, and runs a test with it in a directory of its own.
+func (t *upgradeTest) from(ctx context.Context, commit string, test func(*upgradeTest, context.Context) error) error {
+	fmt.Println("upgrade from", commit)
+	one := *t
+	one.Dir = filepath.Join(t.Dir, commit)
+	if err := os.Mkdir(one.Dir, 0o700); err != nil {
+		return err
+	}
+	one.released = filepath.Join(one.Dir, "concord-released")
+	if err := cluster.BuildCommit(ctx, commit, filepath.Join(one.Dir, "released-source"), one.released); err != nil {
+		return err
+	}
+	if err := test(&one, ctx); err != nil {
+		return fmt.Errorf("%w (data and logs are in %s)", err, one.Dir)
+	}
+	return nil
+}
+
+func (t *upgradeTest) testPreviousRelease(ctx context.Context) error {
 	secret, err := exec.CommandContext(ctx, t.released, "secret").Output()
 	if err != nil {
 		return fmt.Errorf("cannot create a cluster secret: %w", err)
@@ -111,10 +102,8 @@ func (t *upgradeTest) test(ctx context.Context) error {
 	if err := os.WriteFile(filepath.Join(t.Dir, "secret"), secret, 0o600); err != nil {
 		return err
 	}
-	if t.withSick {
-		if err := t.testSickMembers(ctx); err != nil {
-			return err
-		}
+	if err := t.testSickMembers(ctx); err != nil {
+		return err
 	}
 	if err := t.openFiles(ctx); err != nil {
 		return err
@@ -122,11 +111,10 @@ func (t *upgradeTest) test(ctx context.Context) error {
 	if err := t.withCluster(ctx, "rolling", []string{t.released, t.released, t.released}, t.roll); err != nil {
 		return err
 	}
-	history := t.enableHistory
-	if t.hasHistory {
-		history = t.keepHistory
+	if err := t.withCluster(ctx, "history", []string{t.released, t.released, t.released}, t.keepHistory); err != nil {
+		return err
 	}
-	if err := t.withCluster(ctx, "history", []string{t.released, t.released, t.released}, history); err != nil {
+	if err := t.testLevels(ctx); err != nil {
 		return err
 	}
 	return t.withCluster(ctx, "mixed", []string{t.released, t.Program, t.released}, func(ctx context.Context) error {
@@ -137,16 +125,22 @@ func (t *upgradeTest) test(ctx context.Context) error {
 	})
 }
 
-// withIdleCluster forms a cluster with one member for each of the given executables. It then calls
-// the given function.
-func (t *upgradeTest) withIdleCluster(ctx context.Context, name string, programs []string, steps func(context.Context) error) (err error) {
+// newCluster configures members of the released program with a fixed list of peers. The caller
+// starts them, and calls Close.
+func (t *upgradeTest) newCluster(name string, size int) (err error) {
 	t.name = name
 	dir := filepath.Join(t.Dir, "cluster-"+name)
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return err
 	}
-	t.Cluster, err = cluster.New(cluster.Config{Program: t.released, Dir: dir, Size: len(programs)})
-	if err != nil {
+	t.Cluster, err = cluster.New(cluster.Config{Program: t.released, Dir: dir, Size: size, Flags: t.flags})
+	return err
+}
+
+// withIdleCluster forms a cluster with one member for each of the given executables. It then calls
+// the given function.
+func (t *upgradeTest) withIdleCluster(ctx context.Context, name string, programs []string, steps func(context.Context) error) error {
+	if err := t.newCluster(name, len(programs)); err != nil {
 		return err
 	}
 	defer t.Close()
@@ -168,11 +162,7 @@ func (t *upgradeTest) withCluster(ctx context.Context, name string, programs []s
 }
 
 func (t *upgradeTest) whileWriting(ctx context.Context, steps func(context.Context) error) error {
-	var pause time.Duration
-	if t.withRoundTrip {
-		pause = writePause
-	}
-	w, err := startWriter(ctx, t.Members, pause)
+	w, err := startWriter(ctx, t.Members)
 	if err != nil {
 		return err
 	}
@@ -198,6 +188,7 @@ func (t *upgradeTest) addReleasedMember() error {
 func (t *upgradeTest) join(m *cluster.Member) error {
 	m.Args = m.ServeArgs("--cluster", t.name, "--secret-file", filepath.Join(t.Dir, "secret"),
 		"--peer-addr", m.PeerAddr, "--gossip-addr", "127.0.0.1:0", "--no-multicast")
+	m.Args = append(m.Args, t.flags...)
 	for _, addr := range t.PeerAddrs()[:3] {
 		m.Args = append(m.Args, "--join", addr)
 	}

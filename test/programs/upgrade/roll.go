@@ -228,27 +228,3 @@ func (t *upgradeTest) readAllFormats(ctx context.Context) (string, error) {
 	// Remove durations and column padding, because remaining TTLs and ages change over time.
 	return regexp.MustCompile(` +([0-9.]+m?[ms])+\b *| +`).ReplaceAllString(state.String(), " "), nil
 }
-
-// checkDowngradeFails restarts m with the old, released version of Concord. This version must
-// refuse to use the upgraded data directory, and must not damage it.
-func (t *upgradeTest) checkDowngradeFails(ctx context.Context, m *cluster.Member) error {
-	if err := t.replace(ctx, t.released, m); err != nil {
-		return err
-	}
-	if _, err := m.WaitFor(regexp.MustCompile(`level`)); err != nil {
-		return err
-	}
-	select {
-	case <-m.Ended:
-	case <-time.After(timeout):
-		return fmt.Errorf("the released version of member %s is still running, want it to exit because it cannot use the upgraded data directory", m.Name)
-	}
-	if m.Cmd.ProcessState.Success() {
-		return fmt.Errorf("the released version exited with code 0, but must reject the upgraded data directory:\n%s", m.Output())
-	}
-	m.Program = t.Program
-	if err := m.Start(); err != nil {
-		return err
-	}
-	return t.checkStatus(ctx, "the released program refused the upgraded data, and the new program runs again")
-}

@@ -9,14 +9,9 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"time"
 
 	"github.com/concord-kv/concord/test/harness/cluster"
 )
-
-// writePause slows down the writing clients in the longest upgrade test. Under full load, that test
-// takes minutes on a busy machine.
-const writePause = 40 * time.Millisecond
 
 // damageLine matches a line of a log in which a member reports damaged, lost or different data.
 var damageLine = regexp.MustCompile(`(?m)^.*level=(WARN|ERROR).*(damaged|were lost|lost entries|data mismatch|renam).*$`)

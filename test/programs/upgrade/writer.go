@@ -14,6 +14,9 @@ import (
 // writers is the number of concurrent writes.
 const writers = 8
 
+// writePause slows down each writer. Under full load, the test takes minutes on a busy machine.
+const writePause = 40 * time.Millisecond
+
 // writer keeps writing new keys through all members until stop is called. Each failed write is
 // retried until its timeout.
 type writer struct {
@@ -25,7 +28,7 @@ type writer struct {
 	longest time.Duration // of the acknowledged writes
 }
 
-func startWriter(ctx context.Context, members []*cluster.Member, pause time.Duration) (*writer, error) {
+func startWriter(ctx context.Context, members []*cluster.Member) (*writer, error) {
 	var endpoints []string
 	for _, m := range members {
 		endpoints = append(endpoints, m.ClientAddr)
@@ -38,7 +41,7 @@ func startWriter(ctx context.Context, members []*cluster.Member, pause time.Dura
 	w := &writer{}
 	var running sync.WaitGroup
 	for range writers {
-		running.Go(func() { w.write(ctx, c, pause) })
+		running.Go(func() { w.write(ctx, c) })
 	}
 	w.stop = sync.OnceFunc(func() {
 		cancel()
@@ -48,8 +51,8 @@ func startWriter(ctx context.Context, members []*cluster.Member, pause time.Dura
 	return w, nil
 }
 
-func (w *writer) write(ctx context.Context, c *client.Client, pause time.Duration) {
-	for cluster.Pause(ctx, pause) == nil {
+func (w *writer) write(ctx context.Context, c *client.Client) {
+	for cluster.Pause(ctx, writePause) == nil {
 		start := time.Now()
 		err := w.writes.Put(ctx, c)
 		w.mu.Lock()
