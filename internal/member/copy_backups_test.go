@@ -5,7 +5,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/poll"
 )
@@ -59,7 +58,6 @@ func TestCopyOfNamespacePausesItsBackups(t *testing.T) {
 					startScheduler(t, n)
 					checkPaused(t, "original", n, false)
 				}
-				checkErr(t, "raise the level", prod.nodes[0].levelAdmin().RaiseLevel(t.Context(), machine.Level3), nil)
 				if source == "stored schedule" {
 					checkErr(t, "store the schedule", prod.nodes[0].Backups.ChangeBackupSchedule(t.Context(), confirm), nil)
 				}

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -198,7 +199,8 @@ func TestRaiseWorksWhileAllMembersAreQuarantined(t *testing.T) {
 	})
 }
 
-// The autopilot would otherwise take the votes that an operator has given.
+// The autopilot must not take the votes that an operator has given, also not by a decision from
+// before the raise. A voter that hangs delays the raise.
 func TestRaiseKeepsVoters(t *testing.T) {
 	virtualTime(t, func(t *testing.T) {
 		c := newTestCluster(t, 3, fastElections(), asRelease("0.8.0", 1))
@@ -207,12 +209,23 @@ func TestRaiseKeepsVoters(t *testing.T) {
 			id := c.nodes[c.openNew()].id
 			c.waitFor(func() error { return c.nodes[0].PromoteMember(t.Context(), id) })
 		}
+		c.waitVoters(0, 1, 2, 3, 4)
 		c.closeAll()
+		hanging := c.net.(*virtualNetwork).listen(c.peers["n5"])
+		defer hanging.Close()
+
 		c.opts = []Option{fastElections()}
-		c.openAll()
-		if got := c.nodes[0].machine.VoterTarget(); got != 5 {
-			t.Errorf("the autopilot maintains %d voters, want 5", got)
+		for i := range 4 {
+			c.start(i)
 		}
+		c.waitReady(0)
+		checkAlways(t, c.nodes[0], func() error {
+			members := c.nodes[0].machine.Members()
+			if slices.ContainsFunc(members, func(m kv.Member) bool { return m.Learner }) {
+				return fmt.Errorf("got the members %+v, want five voters", members)
+			}
+			return nil
+		})
 	})
 }
 

@@ -127,7 +127,7 @@ func (c *Copier) hasQuota(ctx context.Context) bool {
 	if !ok {
 		return false
 	}
-	all, _ := admin.Quotas(ctx) // etcd and older members return an error
+	all, _ := admin.Quotas(ctx) // etcd returns an error
 	return slices.ContainsFunc(all, func(q kv.Quota) bool { return kv.OverlapsPrefix(c.key, c.end, q.Prefix) })
 }
 

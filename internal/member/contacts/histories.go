@@ -193,8 +193,8 @@ const (
 
 // compare determines from the cards own and c whether two members belong to the same history. If
 // they do not, it also returns the recoveries that only own lists (mine) and that only c lists
-// (theirs). A card can lack recoveries of its own cluster if an older version of Concord has run or
-// admitted the member. In that case compare decides by the member lists, which is possible because
+// (theirs). The stored data of a member can lack recoveries of its own cluster, if an old release
+// has written it. In that case compare decides by the member lists, which is possible because
 // a recovery removes all members except the recovered one.
 func compare(own, c *Card) (_ relation, mine, theirs []memberfile.Recovery) {
 	mine = own.Recoveries

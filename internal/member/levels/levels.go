@@ -53,9 +53,6 @@ func (a *Admin) RaiseLevel(ctx context.Context, level uint32) error {
 	if err := a.admit(ctx, kv.ManageCluster); err != nil {
 		return err
 	}
-	if current := a.Machine.ClusterLevel(); level < current {
-		return kv.Errorf(kv.FailedPrecondition, "cannot lower the feature level from %d to %d", current, level)
-	}
 	if older := a.Machine.MembersBelow(level); len(older) > 0 && level <= a.ProgramLevel {
 		if err := a.RemoveIfAbsent(ctx, older); err != nil {
 			return err

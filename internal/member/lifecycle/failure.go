@@ -111,8 +111,7 @@ func SendFailure(
 	for {
 		for _, addr := range addrs() {
 			err = peers.Call(ctx, addr, request, &response)
-			code := kv.CodeOf(err)
-			refused := code == kv.FailedPrecondition || code == kv.Unsupported
+			refused := kv.CodeOf(err) == kv.FailedPrecondition
 			if err == nil || refused {
 				return response, err
 			}

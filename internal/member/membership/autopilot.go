@@ -16,6 +16,9 @@ import (
 var _ autopilot.Cluster = (*Membership)(nil)
 
 func (ms *Membership) View(ctx context.Context) (v autopilot.View, leads bool) {
+	if !ms.host.Path.HasLevel() { // the raise can change the target number of voters
+		return v, false
+	}
 	v, leads = ms.localView(ctx)
 	ms.askSuccessors(ctx, &v)
 	return v, leads

@@ -123,9 +123,9 @@ func (ms *Membership) askLeader(ctx context.Context, retryUntil time.Time, previ
 		err = ms.host.Peers.Call(ctx, addr, request, &response)
 	}
 	if err != nil {
-		// Ask the leader again unless there is none, or it does not support the request. Other
-		// errors may be temporary, for example during a leadership transfer.
-		canRetry := kv.CodeOf(err) != kv.Unsupported && !s.Leaderless
+		// Ask the leader again unless there is none. The error may be temporary, for example during
+		// a leadership transfer.
+		canRetry := !s.Leaderless
 		hasLearner := slices.ContainsFunc(ms.host.Machine.Members(), func(m kv.Member) bool { return m.Learner })
 		// Waiting is worthwhile if a learner could replace this member as a voter. Without a
 		// learner, wait only until retryUntil: the leader may be shutting down too, and the next

@@ -140,8 +140,8 @@ func (h *Host) SetSchema(ctx context.Context, s kv.Schema) error {
 	if err := cmp.Or(h.admitSchema(ctx, s.Prefix), h.Machine.Schemas().Admit(&s)); err != nil {
 		return err
 	}
-	// Carry the Strict flag over from the old schema. Older clients do not know this flag, and
-	// would clear it by accident.
+	// Carry the Strict flag over from the old schema. A caller that only replaces the document
+	// would otherwise clear it by accident.
 	if old := h.Machine.Schemas().Get(s.Prefix); old != nil && old.Strict && !s.Warn {
 		s.Strict = true
 	}

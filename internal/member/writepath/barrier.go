@@ -14,8 +14,8 @@ func (p *Path) Barrier(ctx context.Context, level kv.ReadLevel) error {
 		return err
 	}
 	switch {
-	case level == kv.Eventual && !p.hasLevel():
-		return cmp.Or(p.CheckHasData(), error(ErrLowLevel))
+	case level == kv.Eventual && !p.HasLevel():
+		return cmp.Or(p.CheckHasData(), p.CheckBlocked(), error(ErrLowLevel))
 	case level == kv.Eventual:
 		return p.CheckHasData()
 	case level == kv.Leader && p.replica.LeaderRead():

@@ -13,21 +13,21 @@ import (
 // ErrLowLevel matches [kv.ErrNoLeader], so clients try another member.
 var ErrLowLevel = &kv.Error{
 	Code: kv.Unavailable, Err: kv.ErrNoLeader,
-	Message: "this member is starting: it waits for a majority of the voters to raise the feature level of its data; nothing was done",
+	Message: "this member is starting: it waits for its data, or for a majority of the voters to raise the feature level; nothing was done",
 }
 
-func (p *Path) hasLevel() bool { return p.host.Machine.ClusterLevel() >= p.host.Level }
+// HasLevel reports whether the member has the feature level at which it serves.
+func (p *Path) HasLevel() bool { return p.host.Machine.ClusterLevel() >= p.host.Level }
 
-// AwaitLevel waits until the member has the feature level at which it serves. With a majority, the
-// raise takes two log entries.
+// AwaitLevel waits until [Path.HasLevel] is true. With a majority, that takes two log entries.
 func (p *Path) AwaitLevel(ctx context.Context) error {
-	if p.hasLevel() {
+	if p.HasLevel() {
 		return nil
 	}
 	timeout := time.After(p.host.LevelTimeout)
 	for {
 		changed := p.host.Machine.ConfigChanged()
-		if p.hasLevel() {
+		if p.HasLevel() {
 			return nil
 		}
 		select {
@@ -43,7 +43,7 @@ func (p *Path) AwaitLevel(ctx context.Context) error {
 }
 
 func (p *Path) checkLevel(ctx context.Context, except Exception) error {
-	if except&BelowLevel != 0 || p.hasLevel() {
+	if except&BelowLevel != 0 || p.HasLevel() {
 		return nil
 	}
 	if err := p.CheckBlocked(); err != nil { // waiting would not help

@@ -137,7 +137,7 @@ func (m *Machine) RaiseOffline() error {
 			return err
 		}
 	}
-	return m.ApplyOffline(m.EncodeRaise(nil, ServingLevel))
+	return m.ApplyOffline(EncodeSettings(nil, SettingsChange{Level: new(uint32(ServingLevel))}))
 }
 
 // requireLevel returns [kv.ErrLevelTooLow] if the cluster's feature level is below level. The

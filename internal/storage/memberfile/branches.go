@@ -13,7 +13,7 @@ import (
 )
 
 // BranchesName is the name of the file that records disaster recoveries; see [Branches]. This data
-// cannot be in member.json, because older Concord versions reject unknown fields there.
+// cannot be in member.json, because 0.8.0 rejects unknown fields there.
 const BranchesName = "branches.json"
 
 // Branches is the content of branches.json, which exists only after a disaster recovery or a
@@ -110,8 +110,8 @@ func (b *Branches) Completed(self uint64, removed func(id uint64) bool) []Recove
 // branchesFile is the JSON format of branches.json.
 type branchesFile struct {
 	Branches
-	// Checksum is the CRC-32C of the file's bytes before this field, in hexadecimal. Releases up to
-	// 0.4.0 neither write nor read it.
+	// Checksum is the CRC-32C of the file's bytes before this field, in hexadecimal. Stored files of
+	// releases up to 0.4.0 lack it.
 	Checksum string `json:"checksum"`
 }
 

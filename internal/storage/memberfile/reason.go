@@ -11,7 +11,7 @@ import (
 )
 
 // ReasonName is the name of the file that contains [File].Reason. It is no field of member.json,
-// because older releases reject unknown fields there.
+// because 0.8.0 rejects unknown fields there.
 const ReasonName = "member.reason"
 
 // Reason says why [File].DataMismatch is set.
@@ -46,8 +46,8 @@ func (f File) MayHave(r Reason) bool {
 	return f.DataMismatch && possible
 }
 
-// encodeReason binds r to one run of the member. An older release can set DataMismatch for another
-// reason without changing the file, but it raises StartCount first.
+// encodeReason binds r to one run of the member. In stored data, a release up to 0.5.0 can have set
+// DataMismatch for another reason without changing the file, but it has raised StartCount first.
 func (f File) encodeReason(r Reason) []byte {
 	return fmt.Appendf(nil, "%d %d %s\n", f.ID, f.StartCount, r)
 }

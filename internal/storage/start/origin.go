@@ -7,7 +7,7 @@ import (
 )
 
 // originRecord is the bootstrap record of a member that has not formed its cluster. The origin is
-// stored there, because older releases reject unknown fields anywhere else in member.json.
+// stored there, because 0.8.0 rejects unknown fields anywhere else in member.json.
 type originRecord struct {
 	ID     uint64 `json:"id,string"`
 	Origin uint64 `json:"origin,string"`

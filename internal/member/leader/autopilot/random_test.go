@@ -77,6 +77,9 @@ func (c *randomCluster) step() {
 	for _, id := range action.Promote {
 		c.member(id).Learner = false
 	}
+	for _, id := range action.Demote {
+		c.member(id).Learner = true
+	}
 	c.view.Members = slices.DeleteFunc(c.view.Members, func(m Member) bool { return slices.Contains(action.Remove, m.ID) })
 }
 
