@@ -53,13 +53,13 @@ var ownershipCases = map[string][]ownershipCase{
 		{"concord apply -f n.yaml --prefix a/ --name c", "apply -f x.yaml --prefix b/ --name c --prune", "_concord/apply/c"},
 	},
 	"load": {
-		{`echo '{"key":"x","value":"1"}' > l`, "load l --prefix a/", "a/x"},
+		{`echo '{"key":"x","value":"1"}' > l`, "load l --add-prefix a/", "a/x"},
 		{`concord apply -f n.yaml; echo '[{"key":"_concord/apply/","flags":0}]' > l`, "load l", ""},
 	},
 	"import etcd": {
-		{"concord put a/x 1 --endpoints $OTHER", "import etcd --endpoint $OTHER --prefix a/", "a/x"},
-		{"concord put a/x 1 --endpoints $OTHER", "import etcd --endpoint $OTHER --prefix a/ --delete", "a/x a/y"},
-		{"concord put a/x 1 --endpoints $OTHER; concord apply -f n.yaml", "import etcd --endpoint $OTHER --delete", "a a/x a/y a0 ab/x n"},
+		{"concord put a/x 1 --endpoints $OTHER", "import etcd --from $OTHER --prefix a/", "a/x"},
+		{"concord put a/x 1 --endpoints $OTHER", "import etcd --from $OTHER --prefix a/ --delete", "a/x a/y"},
+		{"concord put a/x 1 --endpoints $OTHER; concord apply -f n.yaml", "import etcd --from $OTHER --delete", "a a/x a/y a0 ab/x n"},
 	},
 	"import consul": {
 		{"concord apply -f n.yaml", "import consul $CONSUL", "a/x"},
@@ -237,7 +237,7 @@ var fileFormats = map[string]struct {
 	read   string
 	binary bool // the format can store bytes that are not text
 }{
-	"": {"apply -f f --prefix out/", true}, "jsonl": {"load f --prefix out/", true}, "yaml": {"apply -f f --format yaml --prefix out/", true},
+	"": {"apply -f f --prefix out/", true}, "jsonl": {"load f --add-prefix out/", true}, "yaml": {"apply -f f --format yaml --prefix out/", true},
 	"json": {"apply -f f --format json --prefix out/", false}, "toml": {"apply -f f --format toml --prefix out/", false},
 	"env": {"apply -f f --format env --prefix out/", false}, "properties": {"apply -f f --format properties --prefix out/", false},
 }

@@ -27,7 +27,7 @@ func TestImportWatchReportsReplacedCluster(t *testing.T) {
 			open(source, "data")
 			open(target, "data")
 			stopped := loopback.For(t) + "," // the first endpoint of each list is a stopped member
-			args := []string{"import", "etcd", "--watch", "--endpoint", stopped + source.addrs[0], "--endpoints", stopped + target.addrs[0], "--timeout", "1m"}
+			args := []string{"import", "etcd", "--watch", "--from", stopped + source.addrs[0], "--endpoints", stopped + target.addrs[0], "--timeout", "1m"}
 
 			ctx, cancel := context.WithCancel(t.Context())
 			var out sharedBuffer

@@ -201,7 +201,7 @@ func TestProfileSelection(t *testing.T) {
 	s := newSite(t)
 	n1, dev := s.machine("n1"), s.machine("dev")
 	n1.start(n1.initArgs()).await("Started n1")
-	code := n1.root(0, "", "token", "create", "--name", "web", "--prefix", "app/", "--allow", "all", "--login")
+	code := n1.root(0, "", "token", "create", "--name", "web", "--prefix", "app/", "--allow", "readwrite", "--login")
 	s.run(2, "accepts no arguments", "", "login", code)
 	s.run(2, "incomplete", code[:len(code)-1], "login")
 	s.run(0, "logged in as web", code, "login")

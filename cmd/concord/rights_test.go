@@ -84,7 +84,7 @@ func commandCases(etcd, consul string) []commandCase {
 		{otherKeys, []string{"get out/key", "put out/new x"}},
 		{clusterAdmin, []string{
 			"purge in/nothing", "cluster history --max-age 1d",
-			"log-level debug", "cluster autopilot --voters 2", "cluster reads --history=-1s", "cluster retention --time=-1s", "cluster add nowhere", "cluster promote nosuch", "cluster demote nosuch",
+			"log-level debug", "cluster autopilot --voters 2", "cluster reads --leader-reads=false", "cluster retention --time=-1s", "cluster add nowhere", "cluster promote nosuch", "cluster demote nosuch",
 			"cluster remove nosuch", "cluster move-leader nosuch", "cluster leave nosuch", "compact 1",
 		}},
 		{authAdmin, []string{
@@ -100,7 +100,7 @@ func commandCases(etcd, consul string) []commandCase {
 		{anyCaller, []string{"cluster leases", "cluster secret-keys"}},
 		{clusterAdmin, []string{"cluster leases --protect=false", "cluster secret-keys --prefix s/"}},
 		{rootOnly, []string{
-			"get --prefix ''", "import etcd --endpoint " + etcd, "auth disable", "user grant insider root", "token create --role root", "cluster invite",
+			"get --prefix ''", "import etcd --from " + etcd, "auth disable", "user grant insider root", "token create --role root", "cluster invite",
 			"cluster rotate-keys",
 			// The script service.txtar tests tokens for one service.
 			"service ls", "service register web --port 1", "service deregister web nosuch", "service watch web", "service run web --port 1 -- true",

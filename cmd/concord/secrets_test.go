@@ -229,14 +229,14 @@ func TestSecretsAreNotExposed(t *testing.T) {
 	t.Parallel()
 	l := newSecretsTest(t)
 	at, peer, gossip := loopback.For(l), loopback.For(l), loopback.For(l)
-	l.runCommand("", "init", "prod", "--expect", "1", "--cluster", "canary", "--host", "127.0.0.1")
+	l.runCommand("", "init", "prod", "--bootstrap-expect", "1", "--cluster", "canary", "--host", "127.0.0.1")
 	l.watchSecret("the secret of the cluster", l.read("prod/secret"))
 	root := strings.TrimSpace(l.watchSecret("the root token", l.read("prod/root.token")))
 	for _, name := range []string{"server", "admin", "ca"} {
 		l.addPEM("the key of "+name, l.read("prod/"+name+".key"))
 	}
 	serve := []string{
-		"serve", "--env", "prod", "--name", "n1", "--cluster", "canary", "--expect", "1", "--no-multicast", "--gossip-addr", gossip, "--peer-addr", peer,
+		"serve", "--env", "prod", "--name", "n1", "--cluster", "canary", "--bootstrap-expect", "1", "--no-multicast", "--gossip-addr", gossip, "--peer-addr", peer,
 		"--secret-file", "prod/secret", "--root-token-file", "prod/root.token", "--tls-cert", "prod/server.pem", "--tls-key", "prod/server.key",
 		"--client-addr", at, "--data-dir", "data", "--log-level", "debug",
 	}

@@ -43,7 +43,7 @@ var valueCommands = map[string]string{
 	"diff":          "concord diff old --rev $((CHANGE - 1)) --to-rev $CHANGE -o json",
 	"undo":          "concord undo $CHANGE --yes > plan; concord get old -o raw",
 	"import consul": "concord import consul $CONSUL > summary; concord get consul -o raw",
-	"import etcd":   "concord put etcd - --endpoints $OTHER < v; concord import etcd --endpoint $OTHER > summary; concord get etcd -o raw",
+	"import etcd":   "concord put etcd - --endpoints $OTHER < v; concord import etcd --from $OTHER > summary; concord get etcd -o raw",
 }
 
 // transferNoValues contains the other client commands, and groups of them. TestValuesSurviveFiles

@@ -18,7 +18,7 @@ var (
 	// The command uses 0 as written, or rejects it with its own range. So do the flags whose help
 	// has the words "0 means".
 	zeroIsLiteral = strings.Split("ttl,timeout,if-rev,port,weight,nodes,machines,slots,wait,max-wait,once-per,grace,drain,random-delay,settle,"+
-		"remember,retry-delay,max-retry-delay,interval,bump-revision,history,history-bytes,retention --time,retention --size,max-bytes,undo --rev,init --bootstrap-expect,"+
+		"remember,retry-delay,max-retry-delay,interval,bump-revision,retention --time,retention --size,max-bytes,undo --rev,init --bootstrap-expect,"+
 		"clients,connections,duration,keys,rounds,value-size,watches,backup-keep-daily,backup-keep-weekly,backup-keep-monthly,dns-ttl,"+
 		"max-key-bytes,max-request-bytes,max-txn-ops,slow-request-threshold", ",")
 	numberTypes = []string{"int", "int64", "float64", "number", "duration", "bytes", "revision"}

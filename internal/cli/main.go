@@ -20,7 +20,6 @@ import (
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/etcd"
-	"github.com/concord-kv/concord/internal/cli/keys"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/cli/serve"
 	"github.com/concord-kv/concord/internal/daemon/process"
@@ -107,9 +106,6 @@ func execute(ctx context.Context, root *cobra.Command, args []string) error {
 	if cmd, rest, err := root.Find(args); err == nil {
 		if err := checkCommandName(cmd, rest); err != nil {
 			return err
-		}
-		if cmdutil.Has(cmd, cmdutil.TwoLevelFlags) {
-			args = keys.ResolveLevelFlag(args)
 		}
 	}
 	root.SetArgs(args)

@@ -44,7 +44,6 @@ func newRootFor(args []string, std cmdutil.Streams) *cobra.Command {
 	root.SetErr(std.Err)
 	root.SetFlagErrorFunc(flagError)
 	root.SetUsageFunc(withFirstPage(cmdutil.UsageFunc(root.UsageFunc())))
-	root.SetGlobalNormalizationFunc(flagvalue.NormalizeFlagName)
 	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
 		if cmd.Flags().Lookup("endpoints") != nil {
 			warnOfEmptyTarget(std.Err, cmd.Flags())

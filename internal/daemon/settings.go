@@ -97,39 +97,21 @@ func setFlag(flags *pflag.FlagSet, name, value, source string) error {
 	return usererr.Usagef("%w", WithInvalidSetting(flagvalue.InvalidValue(source, flags.Lookup(name), value, err), name))
 }
 
-// settingKeys returns the names of all settings, including former names.
+// settingKeys returns the names of all settings.
 func settingKeys(settings any) map[string]bool {
 	names := map[string]bool{}
-	eachSetting(settings, func(name, _ string, _ reflect.Value) {
-		for _, key := range settingNames(name) {
-			names[key] = true
-		}
-	})
-	return names
-}
-
-// settingNames returns the name of a setting, and its former name if it was renamed.
-func settingNames(name string) []string {
-	names := []string{name}
-	for former, current := range flagvalue.RenamedFlags {
-		if current == name {
-			names = append(names, former)
-		}
-	}
+	eachSetting(settings, func(name, _ string, _ reflect.Value) { names[name] = true })
 	return names
 }
 
 // findSetting returns a setting's value and origin. values contains the parsed settings file.
 func findSetting(name string, values map[string]string, path string) (value, source string) {
-	for _, key := range settingNames(name) {
-		if value := os.Getenv(envvar.OfSetting(key)); value != "" {
-			return value, envvar.OfSetting(key)
-		}
+	variable := envvar.OfSetting(name)
+	if value := os.Getenv(variable); value != "" {
+		return value, variable
 	}
-	for _, key := range settingNames(name) {
-		if value := values[key]; value != "" {
-			return value, "setting " + key + " in " + path
-		}
+	if value := values[name]; value != "" {
+		return value, "setting " + name + " in " + path
 	}
 	return "", ""
 }

@@ -47,41 +47,61 @@ func TestSettingFlags(t *testing.T) {
 	}
 }
 
-// TestRenamedSettings uses the former name of a setting. The current name takes precedence, and the
-// environment takes precedence over the file.
-func TestRenamedSettings(t *testing.T) {
-	const former, current = "slow-reader: 2s\n", "slow-reader-timeout: 3s\n"
+// A flag takes precedence over the environment, and the environment over the file.
+func TestPrecedenceOfSettings(t *testing.T) {
+	const inFile = "slow-reader-timeout: 3s\n"
 	for _, c := range []struct {
 		flag, env, file string
 		want            time.Duration
 	}{
-		{"", "", "", 0}, {"", "", former, 2 * time.Second}, {"", "", former + current, 3 * time.Second},
-		{"", "CONCORD_SLOW_READER", current, 4 * time.Second}, {"", "CONCORD_SLOW_READER_TIMEOUT", former, 4 * time.Second},
-		{"--slow-reader=5s", "CONCORD_SLOW_READER", former, 5 * time.Second}, {"--slow-reader-timeout=5s", "", former, 5 * time.Second},
+		{"", "", "", 0},
+		{"", "", inFile, 3 * time.Second},
+		{"", "4s", inFile, 4 * time.Second},
+		{"--slow-reader-timeout=5s", "4s", inFile, 5 * time.Second},
 	} {
-		t.Run(c.flag+" "+c.env+" "+c.file, func(t *testing.T) {
-			path := filepath.Join(t.TempDir(), "config.yaml")
-			if err := os.WriteFile(path, []byte("name: n1\n"+c.file), 0o600); err != nil {
-				t.Fatal(err)
+		t.Setenv("CONCORD_SLOW_READER_TIMEOUT", c.env)
+		serve := newCommand()
+		if err := serve.ParseFlags([]string{c.flag}); err != nil {
+			t.Fatal(err)
+		}
+		if err := loadWithFile(t, serve.Flags(), c.file); err != nil {
+			t.Fatal(err)
+		}
+		want := (*duration.Value)(&c.want).String()
+		if got := serve.Flags().Lookup("slow-reader-timeout").Value.String(); got != want {
+			t.Errorf("%+v: --slow-reader-timeout is %s, want %s", c, got, want)
+		}
+	}
+}
+
+// A member that ignored a removed name would run with the default of that setting.
+func TestRemovedSettingsAreRefused(t *testing.T) {
+	for name, variable := range map[string]string{
+		"expect": "CONCORD_EXPECT", "slow-reader": "CONCORD_SLOW_READER", "slow-request": "CONCORD_SLOW_REQUEST",
+	} {
+		t.Run(name, func(t *testing.T) {
+			err := loadWithFile(t, newCommand().Flags(), name+": 3\n")
+			if err == nil || !strings.Contains(err.Error(), `unknown setting "`+name+`"`) {
+				t.Errorf("in the file: got %v, want an unknown setting", err)
 			}
-			if c.env != "" {
-				t.Setenv(c.env, "4s")
-			}
-			serve := newCommand()
-			serve.SetGlobalNormalizationFunc(flagvalue.NormalizeFlagName)
-			if err := serve.ParseFlags([]string{c.flag}); err != nil {
-				t.Fatal(err)
-			}
-			s := DefaultSettings()
-			if _, err := loadSettings(serve.Flags(), &s, path); err != nil {
-				t.Fatal(err)
-			}
-			want := (*duration.Value)(&c.want).String()
-			if got := serve.Flags().Lookup("slow-reader-timeout").Value.String(); got != want {
-				t.Errorf("--slow-reader-timeout is %s, want %s", got, want)
+			t.Setenv(variable, "3")
+			err = loadWithFile(t, newCommand().Flags(), "")
+			if err == nil || !strings.Contains(err.Error(), "unknown environment variable "+variable) {
+				t.Errorf("in the environment: got %v, want an unknown variable", err)
 			}
 		})
 	}
+}
+
+func loadWithFile(t *testing.T, flags *pflag.FlagSet, text string) error {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "config.yaml")
+	if err := os.WriteFile(path, []byte("name: n1\n"+text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	s := DefaultSettings()
+	_, err := loadSettings(flags, &s, path)
+	return err
 }
 
 // TestSettingsFile checks that values keep their text, and that a file is either read completely or

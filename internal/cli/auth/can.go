@@ -53,12 +53,11 @@ func runCan(ctx context.Context, env *cmdutil.Env, flags *cmdutil.RangeFlags, ar
 	if secret {
 		who = "token:" + who
 	}
-	p := kv.Permission{Access: kv.ReadWriteAccess, Key: key, End: end}
-	if args[1] != "all" {
-		if p.Access, err = wire.ToAccess(args[1]); err != nil {
-			return err
-		}
+	access, err := wire.ToAccess(args[1])
+	if err != nil {
+		return err
 	}
+	p := kv.Permission{Access: access, Key: key, End: end}
 	// Also check for "eyJhbGci", the encoded start of a typical JWT header, so that a truncated JWT
 	// is recognized too.
 	if trust.IsJWT(who) || strings.HasPrefix(who, "eyJhbGci") {

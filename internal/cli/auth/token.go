@@ -79,9 +79,7 @@ func newTokenCreateCommand(std cmdutil.Streams) *cobra.Command {
 // request converts the flags to a request for a new access token. The caller must set the token's
 // ID in the request.
 func (o *tokenOptions) request() (r kv.NewAccessToken, err error) {
-	access := map[string]kv.Access{
-		"read": kv.ReadAccess, "write": kv.WriteAccess, "all": kv.ReadWriteAccess, kv.ReadWriteAccess.String(): kv.ReadWriteAccess,
-	}
+	access := map[string]kv.Access{"read": kv.ReadAccess, "write": kv.WriteAccess, "readwrite": kv.ReadWriteAccess}
 	allowed, known := access[o.allow]
 	hasKeys := len(o.prefixes)+len(o.keys) > 0
 	switch {

@@ -67,7 +67,7 @@ func newImportEtcdCommand(std cmdutil.Streams) *cobra.Command {
 		Example: "  concord import etcd --from http://10.0.0.1:2379 --watch\n" +
 			"  concord import etcd --file snapshot.db --prefix /registry/ --delete",
 		Annotations: cmdutil.Properties(
-			cmdutil.WritesKeys, cmdutil.LongRunningWith("watch"), cmdutil.Renamed("endpoint", "from"),
+			cmdutil.WritesKeys, cmdutil.LongRunningWith("watch"),
 			cmdutil.SingleValue("etcd-cacert", "etcd-cert", "etcd-key", "file", "prefix"),
 		),
 	}

@@ -35,54 +35,54 @@ Without flags the command prints the settings. The format value prints only how 
 revisions are retained; 'concord cluster retention' changes that.`
 
 func newClusterReadsCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
 	cmd := &cobra.Command{
 		Use: "reads", Short: "Show or change whether the leader serves reads without a quorum", Long: readsHelp,
 		Example:     "  concord cluster reads\n  concord cluster reads --leader-reads",
 		Args:        cobra.NoArgs,
 		Annotations: cmdutil.Properties(cmdutil.Writes),
 	}
-	cmd.Flags().Bool("leader-reads", false, "allow the leader to serve reads with --consistency leader without a quorum")
-	readRulesCommand(std, cmd, "history", "history-bytes")
-	cmd.Flag("history").Usage = "the same as 'concord cluster retention --time'"
-	cmd.Flag("history-bytes").Usage = "the same as 'concord cluster retention --size'"
-	return cmd
+	leader := cmd.Flags().Bool("leader-reads", false, "allow the leader to serve reads with --consistency leader without a quorum")
+	return env.Command(cmd, cmdutil.TableFormats, func(ctx context.Context, _ []string) error {
+		rules, err := changeReadRules(ctx, env, kv.ReadChange{LeaderReads: valueIfSet(cmd, "leader-reads", *leader)})
+		if err != nil {
+			return err
+		}
+		return printReads(&env.Printer, rules, true)
+	})
 }
 
 func newClusterRetentionCommand(std cmdutil.Streams) *cobra.Command {
-	return readRulesCommand(std, &cobra.Command{
+	env := cmdutil.NewEnv(std)
+	cmd := &cobra.Command{
 		Use: "retention", Short: "Show or change how long old revisions stay in memory", Long: retentionHelp, Args: cobra.NoArgs,
 		Example:     "  concord cluster retention\n  concord cluster retention --time 1h --size 1GiB",
 		Annotations: cmdutil.Properties(cmdutil.Writes),
-	}, "time", "size")
-}
-
-// readRulesCommand turns cmd into a command that shows or changes the cluster's read settings, such
-// as how long old revisions are kept.
-func readRulesCommand(std cmdutil.Streams, cmd *cobra.Command, timeFlag, sizeFlag string) *cobra.Command {
-	env := cmdutil.NewEnv(std)
+	}
 	var history time.Duration
 	var historyBytes flagvalue.ByteSize
-	cmd.Flags().Var(duration.Flag(&history, 0), timeFlag, "time for which old revisions are retained in memory")
-	cmd.Flags().Var(&historyBytes, sizeFlag,
+	cmd.Flags().Var(duration.Flag(&history, 0), "time", "time for which old revisions are retained in memory")
+	cmd.Flags().Var(&historyBytes, "size",
 		"maximum size of old revisions, for example 256MiB; if the current keys are larger, their size is the limit")
 	return env.Command(cmd, cmdutil.TableFormats, func(ctx context.Context, _ []string) error {
-		leader, _ := cmd.Flags().GetBool("leader-reads") // false without the flag
-		change := kv.ReadChange{
-			LeaderReads: valueIfSet(cmd, "leader-reads", leader), History: valueIfSet(cmd, timeFlag, history),
-			HistoryBytes: valueIfSet(cmd, sizeFlag, int64(historyBytes)),
+		change := kv.ReadChange{History: valueIfSet(cmd, "time", history), HistoryBytes: valueIfSet(cmd, "size", int64(historyBytes))}
+		rules, err := changeReadRules(ctx, env, change)
+		if err != nil {
+			return err
 		}
-		return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error {
-			if change != (kv.ReadChange{}) {
-				if err := c.ChangeReadRules(ctx, change); err != nil {
-					return err
-				}
+		return printReads(&env.Printer, rules, false)
+	})
+}
+
+// changeReadRules applies a change, which can be empty, and returns the resulting settings.
+func changeReadRules(ctx context.Context, env *cmdutil.Env, change kv.ReadChange) (kv.ReadRules, error) {
+	return cmdutil.Call(ctx, env, func(c *client.Client, ctx context.Context) (kv.ReadRules, error) {
+		if change != (kv.ReadChange{}) {
+			if err := c.ChangeReadRules(ctx, change); err != nil {
+				return kv.ReadRules{}, err
 			}
-			r, err := c.ReadRules(ctx)
-			if err != nil {
-				return err
-			}
-			return printReads(&env.Printer, r, cmd.Flag("leader-reads") != nil)
-		})
+		}
+		return c.ReadRules(ctx)
 	})
 }
 

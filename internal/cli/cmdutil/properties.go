@@ -5,7 +5,6 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
 	"github.com/concord-kv/concord/internal/input/flagvalue"
 	"github.com/concord-kv/concord/internal/input/usererr"
@@ -40,9 +39,6 @@ var (
 	// Temporary marks a CLI command that runs temporary cluster members; see [RunsMembers]. Such a
 	// command deletes the members' data when its terminal is closed.
 	Temporary = Property{key: "temporary"}
-	// TwoLevelFlags marks a command in which --level has two meanings: it is a boolean flag, and
-	// also the old name of --consistency.
-	TwoLevelFlags = Property{key: "two-level-flags"}
 )
 
 // LongRunningWith is like [LongRunning], but applies only if one of the given boolean flags is set.
@@ -59,10 +55,6 @@ func LongRunningWithout(switches ...string) Property {
 // SingleValue returns a command property that allows only one value for each of the named flags;
 // see [RejectRepeated].
 func SingleValue(flags ...string) Property { return Property{"single-value", strings.Join(flags, " ")} }
-
-// Renamed returns a property for a command with a renamed flag. The command still accepts the
-// flag's former name.
-func Renamed(former, current string) Property { return Property{"renamed", former + " " + current} }
 
 // Properties encodes the properties of a CLI command as a map. Assign the result to
 // [cobra.Command.Annotations].
@@ -109,14 +101,6 @@ func ApplyProperties(cmd *cobra.Command) {
 	}
 	flagvalue.Prepare(cmd.Flags())
 	RejectRepeated(cmd.Flags(), SingleValue().flagsIn(cmd)...)
-	if names := Renamed("", "").flagsIn(cmd); len(names) == 2 {
-		cmd.SetGlobalNormalizationFunc(func(flags *pflag.FlagSet, name string) pflag.NormalizedName {
-			if name == names[0] {
-				name = names[1]
-			}
-			return flagvalue.NormalizeFlagName(flags, name)
-		})
-	}
 }
 
 // addAuthorFlags adds the flag --message to cmd, and --override-schema if cmd writes keys.

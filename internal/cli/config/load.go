@@ -46,12 +46,12 @@ func NewLoadCommand(std cmdutil.Streams) *cobra.Command {
 		Use: "load FILE", Short: "Write any number of keys from JSON lines or an export of Consul",
 		Long: loadHelp, Args: cobra.ExactArgs(1),
 		Example:     "  concord load keys.jsonl\n  concord dump -o jsonl | concord load - --endpoints 10.0.0.1:2379",
-		Annotations: cmdutil.Properties(cmdutil.WritesKeys, cmdutil.Renamed("prefix", "add-prefix"), cmdutil.SingleValue("add-prefix")),
+		Annotations: cmdutil.Properties(cmdutil.WritesKeys, cmdutil.SingleValue("add-prefix")),
 	}
 	cmd.Flags().StringVar(&opts.prefix, "add-prefix", "", "add this prefix to all keys")
 	cmd.Flags().BoolVar(&opts.ignoreLeases, "ignore-leases", false, "write keys with a lease as permanent keys")
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
-		if err := cmdutil.CheckKey("value of --prefix", opts.prefix); err != nil {
+		if err := cmdutil.CheckKey("value of --add-prefix", opts.prefix); err != nil {
 			return err
 		}
 		in := env.In

@@ -32,7 +32,7 @@ func NewListCommand(std cmdutil.Streams) *cobra.Command {
 			"PREFIX " + kv.ReservedPrefix,
 		Example:     "  concord ls\n  concord ls svc/ -o value\n  concord ls --one-level svc/\n  concord ls --count",
 		Args:        cobra.MaximumNArgs(1),
-		Annotations: cmdutil.Properties(cmdutil.AnyMember, cmdutil.TwoLevelFlags),
+		Annotations: cmdutil.Properties(cmdutil.AnyMember),
 	}
 	opts.addFlags(env, cmd.Flags())
 	cmd.Flags().Bool("prefix", true, "accepted for compatibility with get")
@@ -75,33 +75,6 @@ func NewListCommand(std cmdutil.Streams) *cobra.Command {
 		}
 		return listLevel(ctx, env, r, prefix)
 	})
-}
-
-// ResolveLevelFlag rewrites the arguments of 'concord ls'. Its flag --level has two meanings, which
-// the flag parser cannot tell apart.
-//
-// "--level" and "--level=true" mean --one-level, and are renamed. "--level eventual" means
-// --consistency, and stays unchanged.
-func ResolveLevelFlag(args []string) []string {
-	args = slices.Clone(args)
-	for i, arg := range args {
-		if arg == "--" {
-			break
-		}
-		name, value, attached := strings.Cut(arg, "=")
-		if name != "--level" {
-			continue
-		}
-		if !attached && i+1 < len(args) {
-			value = args[i+1]
-		}
-		_, notConsistency := kv.ParseReadLevel(value)
-		_, notBool := strconv.ParseBool(value)
-		if attached && notBool == nil || !attached && notConsistency != nil {
-			args[i] = "--one-level" + arg[len(name):]
-		}
-	}
-	return args
 }
 
 // listRange prints the keys in r, which all start with prefix. It hides the keys under

@@ -186,7 +186,7 @@ func (m *machine) pending(p *plan, keys setup.Keys, token string, joined *setup.
 	}
 	// Remove old settings that could do harm. For example, root-token-file could bring back a
 	// revoked token after a restore.
-	for _, name := range []string{"root-token-file", "tls-cert", "tls-key", "tls-client-ca", "bootstrap-expect", "expect"} {
+	for _, name := range []string{"root-token-file", "tls-cert", "tls-key", "tls-client-ca", "bootstrap-expect"} {
 		// Without a value, Set removes the setting.
 		changes = changes.Set(name)
 	}

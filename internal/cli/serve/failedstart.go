@@ -9,7 +9,6 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/concord-kv/concord/internal/daemon"
-	"github.com/concord-kv/concord/internal/input/flagvalue"
 	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/internal/sys/envvar"
 )
@@ -23,7 +22,6 @@ func ReportInvalidArgs(ctx context.Context, args []string, err error) {
 	s := daemon.DefaultSettings()
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	flags.SetOutput(io.Discard)
-	flags.SetNormalizeFunc(flagvalue.NormalizeFlagName)
 	flags.ParseErrorsAllowlist.UnknownFlags = true
 	s.AddFlags(flags)
 	config := flags.String("config", os.Getenv(envvar.Config), "")

@@ -20,7 +20,7 @@ type Policy string
 // The policies.
 const (
 	Accept Policy = "accept" // the value has its own meaning, or the command checks it
-	Warn   Policy = "warn"   // the value selects the default; it is not rejected, because earlier releases accepted it
+	Warn   Policy = "warn"   // the value selects the default; scripts for 0.8.0 may rely on that
 	Reject Policy = "reject"
 )
 

@@ -1,5 +1,5 @@
 // Package flagvalue contains what the flags of commands and the settings of the daemon share: the
-// types and checks of values, former names, and the groups of the help.
+// types and checks of values, and the groups of the help.
 package flagvalue
 
 import (

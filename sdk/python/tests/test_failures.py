@@ -58,7 +58,7 @@ class Failures(Case):
 
     def test_write_is_not_repeated_with_another_token(self) -> None:
         def create_token(name: str) -> None:
-            file.write_text(command("token", "create", "--name", name, "--prefix", self.name, "--allow", "all"))
+            file.write_text(command("token", "create", "--name", name, "--prefix", self.name, "--allow", "readwrite"))
 
         def replace_token() -> None:
             until(lambda: self.client.get(self.name))

@@ -44,11 +44,11 @@ func (i *importing) in(t *testing.T) *importing { return &importing{t, i.program
 func (i *importing) args(args []string) []string {
 	all := append([]string{"import", "etcd", "--endpoints", i.to.Endpoints()[0], "-o", "json"}, args...)
 	for _, arg := range args {
-		if arg == "--file" || arg == "--endpoint" {
+		if arg == "--file" || arg == "--from" {
 			return all
 		}
 	}
-	return append(all, "--endpoint", i.from.Endpoints()[0])
+	return append(all, "--from", i.from.Endpoints()[0])
 }
 
 func (i *importing) run(args ...string) (r report) {
@@ -167,8 +167,8 @@ func TestFromEtcd(t *testing.T) {
 	t.Run("errors", func(t *testing.T) {
 		i := i.in(t)
 		i.fails(2, "empty value for --file")
-		i.fails(2, "same cluster", "--endpoint", i.to.Endpoints()[0])
-		i.fails(5, "", "--endpoint", loopback.For(t))
+		i.fails(2, "same cluster", "--from", i.to.Endpoints()[0])
+		i.fails(5, "", "--from", loopback.For(t))
 	})
 	t.Run("auth", func(t *testing.T) { i.in(t).auth(t) })
 }
@@ -260,7 +260,7 @@ func (i *importing) has(ctx context.Context, key string) bool {
 func (i *importing) fails(code int, word string, args ...string) {
 	i.Helper()
 	if len(args) == 0 {
-		args = []string{"--endpoint", "", "--file", ""}
+		args = []string{"--from", "", "--file", ""}
 	}
 	out, err := exec.CommandContext(patient(i), i.program, i.args(args)...).CombinedOutput()
 	var exit *exec.ExitError
@@ -303,7 +303,7 @@ func (i *importing) auth(t *testing.T) {
 	step(err)
 	_, err = i.from.AuthEnable(ctx)
 	step(err)
-	i.fails(6, "", "--endpoint", i.from.Endpoints()[0])
+	i.fails(6, "", "--from", i.from.Endpoints()[0])
 	i.fails(1, "concord auth enable", "--auth", "--etcd-user", "root:secret")
 	file := filepath.Join(t.TempDir(), "protected.db")
 	save(t, asRoot(t, i.from), file)

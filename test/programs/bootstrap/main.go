@@ -47,7 +47,7 @@ func main() {
 	flag.Uint64Var(&o.seed, "seed", 1, "seed of the start times and faults")
 	flag.IntVar(&o.rounds, "rounds", 20, "number of clusters")
 	flag.IntVar(&o.processes, "processes", 5, "number of processes per cluster")
-	flag.IntVar(&o.expect, "expect", 3, "initial cluster size (flag --expect of concord serve)")
+	flag.IntVar(&o.expect, "expect", 3, "initial cluster size (flag --bootstrap-expect of concord serve)")
 	flag.Parse()
 	if err := o.check(); err != nil {
 		fmt.Fprintln(os.Stderr, "bootstrap:", err)

@@ -66,7 +66,7 @@ func (r *round) run(ctx context.Context) (took durations, err error) {
 	for _, m := range r.Members {
 		m.Args = []string{
 			"serve", "--cluster", "demo", "--secret-file", filepath.Join(r.dir, "secret"),
-			"--name", m.Name, "--data-dir", m.DataDir, "--expect", fmt.Sprint(r.expect),
+			"--name", m.Name, "--data-dir", m.DataDir, "--bootstrap-expect", fmt.Sprint(r.expect),
 		}
 	}
 	form := r.formWithFaults

@@ -15,7 +15,7 @@ import (
 	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
-// slowReaderTimeout is the value of the member's option --slow-reader: the time after which it ends
+// slowReaderTimeout is the value of --slow-reader-timeout: the time after which the member ends
 // a watch that its client does not read.
 const slowReaderTimeout = 5 * time.Second
 
@@ -26,7 +26,7 @@ type member struct{ cluster.Member }
 func startMember(o options) (*member, error) {
 	m := &member{cluster.Member{Program: o.Program, LogFile: filepath.Join(o.Dir, "log"), Args: []string{
 		"serve", "--data-dir", filepath.Join(o.Dir, "data"), "--client-addr", "127.0.0.1:0", "--log-level", "info",
-		"--memory-limit", o.memoryLimit, "--max-connections-per-address", "20000", "--slow-reader", slowReaderTimeout.String(),
+		"--memory-limit", o.memoryLimit, "--max-connections-per-address", "20000", "--slow-reader-timeout", slowReaderTimeout.String(),
 	}}}
 	if o.nofile > 0 {
 		m.Args = append([]string{"-c", fmt.Sprintf(`ulimit -n %d && exec "$@"`, o.nofile), "sh", m.Program}, m.Args...)

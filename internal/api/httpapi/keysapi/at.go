@@ -63,7 +63,7 @@ func (a *api) recentRevision(ctx context.Context, at time.Time) (kv.Revision, er
 	rev := a.Capabilities.RevisionAt(now - kv.Time(ago.Milliseconds()))
 	if rev == 0 {
 		return 0, kv.WithNextStep(kv.Errorf(kv.OutOfRange, "the store has no state from this time (parameter \"at\")"),
-			"use a later time; 'concord cluster reads' shows how long old states are retained, "+
+			"use a later time; 'concord cluster retention' shows how long old states are retained, "+
 				"and 'concord cluster history --enable' keeps future changes on disk")
 	}
 	return rev, nil
