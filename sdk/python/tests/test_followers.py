@@ -3,7 +3,6 @@
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from dataclasses import replace
 from typing import Any
 from unittest import mock
 
@@ -24,21 +23,18 @@ class Followers(Case):
 
         @asynccontextmanager
         async def send(transport: Transport, attempt: Any, request: Request) -> AsyncIterator[Any]:
-            # The member rejects an unknown name as an old member rejects the original.
-            query = {f"unknown-{name}" if name in self.unknown else name: value for name, value in request.query.items()}
-            self.streams += "heartbeat" in query
-            async with exchange(transport, attempt, replace(request, query=query)) as response:
-                if query.get("digest") and self.digests == "slow":
+            self.streams += "heartbeat" in request.query
+            async with exchange(transport, attempt, request) as response:
+                if request.query.get("digest") and self.digests == "slow":
                     attempt.status = 0
                     attempt.connection.data_received = lambda data: None
                     await asyncio.Event().wait()
-                if query.get("digest") and self.digests == "failing":
+                if request.query.get("digest") and self.digests == "failing":
                     raise ConcordError("cannot compute the digest", code="internal")
                 yield response
 
         super().setUp()
         self.events: list[Any] = []
-        self.unknown: list[str] = []
         self.streams = 0
         self.digests = "working"
         read, exchange = Stream.read, Transport.exchange
@@ -79,15 +75,10 @@ class Followers(Case):
         relay.loses_responses = False
         expect("a")
 
-        self.unknown = ["differences", "digest"]
-        self.interrupt(relay)
-        relay.loses_responses = False
-        until(lambda: self.events)
         a.close()
         expect("")
 
-        # The service returns to the state of the last digest, which the client no longer has.
-        self.unknown = []
+        # The service returns to a state that the client has had before.
         self.interrupt(relay)
         register("a")
         relay.loses_responses = False
@@ -122,6 +113,3 @@ class Followers(Case):
             self.assertEqual(reconnect(self.digests), [True])
         self.digests = "working"
         self.assertEqual(reconnect("working"), [False])
-
-        self.unknown = ["digest"]
-        self.assertEqual(reconnect("6"), [True])

@@ -85,9 +85,13 @@ const classes: Partial<Record<string, typeof ConcordError>> = {
   canceled: UnavailableError,
 };
 
+/** Reports whether the body of a response is an error of a member, and not that of a proxy. */
+export function isError(body: object): boolean {
+  return ['code', 'reason', 'message', 'outcome'].every((field) => field in body);
+}
+
 /** Converts the body of an error response. */
 export function fromJSON({ code, reason, message, next, outcome }: Schemas['Error']): ConcordError {
-  if (!outcome) return unavailable(`the member is older than Concord 0.3.0 (${message})`);
   const Class = classes[reason] ?? classes[code] ?? ConcordError;
   return new Class(next ? `${message}; ${next}` : message, { code, reason, outcomeUnknown: outcome === 'unknown' });
 }

@@ -7,7 +7,7 @@ import net, { isIP, type Socket } from 'node:net';
 import tls, { checkServerIdentity, type ConnectionOptions } from 'node:tls';
 import type { Attempt } from './attempt.js';
 import { promptMs, type Budget } from './budget.js';
-import { ConcordError, fromJSON, isOutOfService, toError, unavailable } from './errors.js';
+import { ConcordError, fromJSON, isError, isOutOfService, toError, unavailable } from './errors.js';
 import { hostOf, type Endpoint, type Members } from './members.js';
 import { readTLS, type Settings, type TLS } from './settings.js';
 import { contentOf, delayMs, target, type Request, type Schemas } from './wire.js';
@@ -156,7 +156,7 @@ export class Response {
     const { status } = this.#attempt;
     try {
       const body: unknown = JSON.parse(text);
-      if (body && typeof body === 'object' && (status < 300 || ('code' in body && 'message' in body))) return body as T;
+      if (body && typeof body === 'object' && (status < 300 || isError(body))) return body as T;
     } catch {
       // The response is incomplete, or is that of a proxy.
     }

@@ -113,8 +113,7 @@ async function write(keeper: Keeper, request: Request, signal: AbortSignal | und
   return new Presence(keeper, body).start(signal);
 }
 
-/** A member of 0.6.0 or earlier sends all instances in each event, and no digest. */
-export type InstanceEvent = Schemas['Service' | 'ServiceDifferences'];
+export type InstanceEvent = Schemas['ServiceDifferences'];
 
 /** The instances that a stream of differences has delivered. */
 export class InstanceCopy {
@@ -122,7 +121,7 @@ export class InstanceCopy {
   digest: string | undefined;
 
   update(event: InstanceEvent): Instance[] {
-    const { reset, removed = [], digest } = 'digest' in event ? event : { reset: true, removed: [], digest: undefined };
+    const { reset, removed = [], digest } = event;
     this.digest = digest;
     if (reset) this.#byID.clear();
     for (const id of removed) this.#byID.delete(id);
@@ -132,6 +131,6 @@ export class InstanceCopy {
   }
 }
 
-export function decodeInstances({ instances }: InstanceEvent): Instance[] {
+export function decodeInstances({ instances }: Schemas['Service' | 'ServiceDifferences']): Instance[] {
   return instances.map(({ id = '', address, port, tags = [], meta = {}, weight = 1 }) => ({ id, address, port, tags, meta, weight }));
 }

@@ -10,8 +10,6 @@ import { withQuery, type Request, type Schemas } from './wire.js';
 
 const heartbeat = '1s';
 const silenceMs = 3000;
-/** These parameters only save data. Members of 0.6.0 and earlier reject them. */
-const optional = ['differences', 'digest'];
 /** Requests the whole state. A position without a digest would hide a restore. */
 const download = { digest: undefined, after: undefined };
 
@@ -128,10 +126,6 @@ export class Stream<Data> {
       const isSlow = error.outcomeUnknown && performance.now() - attempt.startedAt > attempt.patienceMs / 2;
       const isRefused = !isTemporary(error) && !(error instanceof AccessError);
       if (!isSlow) this.#digestAttempts.delete(attempt.endpoint);
-      if (error.code === 'invalid_argument' && optional.some((name) => request.query?.[name])) {
-        const withoutOptional = Object.fromEntries(optional.map((name) => [name, undefined]));
-        return connections.open(withQuery(request, { ...withoutOptional, ...download }), attempt);
-      }
       if (hasDigest && isRefused) return connections.open(withQuery(request, download), attempt);
       throw error;
     }

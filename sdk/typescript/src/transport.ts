@@ -115,7 +115,6 @@ export class Transport implements Log {
    */
   async send<T>(request: Request, limits: Limits = {}): Promise<{ body: T; sentAt: number }> {
     const sequence = request.once && (this.#sequences.pop() ?? { client: randomUUID(), last: 0 });
-    // An old member would ignore the header for request IDs, but it rejects the parameter.
     if (sequence) request = withQuery(request, { 'request-id': `${sequence.client}:${++sequence.last}` });
     const scope = new Scope(limits.signal, this.#closed.signal);
     const timeoutMs = (limits.timeoutMs ?? this.timeoutMs) + delayMs(request);

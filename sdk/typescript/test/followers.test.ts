@@ -17,11 +17,11 @@ interface Event {
   events?: { value?: string }[];
 }
 
-/** Returns a client whose events are recorded, and whose member does not know some parameters. */
+/** Returns a client whose events are recorded, and whose requests with a digest can fail. */
 async function observed(t: TestContext) {
   const { relay, client } = await relayed(t, []);
   const seen = {
-    events: [] as Event[], unknown: [] as string[], streams: 0, digests: 'working',
+    events: [] as Event[], streams: 0, digests: 'working',
     alter: undefined as ((event: Event) => void) | undefined,
   };
   const read = Reflect.get(Stream.prototype, 'read');
@@ -35,11 +35,9 @@ async function observed(t: TestContext) {
   });
   const send = Reflect.get(Connections.prototype, 'open');
   t.mock.method(Connections.prototype, 'open', async function (this: Connections, ...[request, attempt]: Parameters<typeof send>) {
-    // The member rejects an unknown name in the same way as an old member rejects the original.
-    const rename = (name: string) => (seen.unknown.includes(name) ? `unknown-${name}` : name);
-    const query = Object.fromEntries(Object.entries(request.query ?? {}).map(([name, value]) => [rename(name), value]));
+    const { query = {} } = request;
     if (query.heartbeat) seen.streams++;
-    const response = await send.call(this, { ...request, query }, attempt);
+    const response = await send.call(this, request, attempt);
     if (!query.digest || seen.digests === 'working') return response;
     response.close();
     if (seen.digests === 'failing') throw new ConcordError('cannot compute the digest', { code: 'internal' });
@@ -78,13 +76,10 @@ test('a service', async (t) => {
   await reconnect(() => b.close());
   await expect('a');
 
-  seen.unknown = ['differences', 'digest'];
-  await reconnect();
   await a.close();
   await expect('');
 
-  // The service returns to the state of the last digest, which the client no longer has.
-  seen.unknown = [];
+  // The service returns to a state that the client has had before.
   await reconnect(() => register('a'));
   await expect('a');
 });
@@ -117,7 +112,4 @@ test('a configuration', async (t) => {
     seen.digests = digests;
     assert.deepEqual(await resets(digests), [digests !== 'working']);
   }
-
-  seen.unknown = ['digest'];
-  assert.deepEqual(await resets('6'), [true]);
 });

@@ -86,8 +86,6 @@ _CLASSES: dict[str, type[ConcordError]] = {
 
 def from_json(body: Any) -> ConcordError:
     """Convert the body of an error response."""
-    if "outcome" not in body:
-        return unavailable(f"the member is older than Concord 0.3.0 ({body['message']})")
     code, reason = body["code"], body["reason"]
     kind = _CLASSES.get(reason) or _CLASSES.get(code, ConcordError)
     message = "; ".join(filter(None, [body["message"], body.get("next")]))

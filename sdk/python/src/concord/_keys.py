@@ -51,7 +51,7 @@ class Reading:
     """When the request was sent, by the clock of this process."""
 
     def lifetime(self, now: float) -> dict[str, Any]:
-        """Return the parameters with which a put keeps the lease and the expiry time. The TTL applies below feature level 5."""
+        """Return the parameters with which a put keeps the lease and the expiry time. Members of 0.8.0 can need the TTL."""
         if self.entry is None:
             return {}
         if self.entry.ttl is None:

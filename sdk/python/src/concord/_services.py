@@ -108,8 +108,8 @@ class InstanceCopy:
         return self._digest
 
     async def update(self, data: Any) -> list[Instance]:
-        self._digest = data.get("digest")
-        if data.get("reset") or not self._digest:  # a member of 0.6.0 or earlier sends all instances in each event
+        self._digest = data["digest"]
+        if data.get("reset"):
             self._by_id.clear()
         for removed in data.get("removed", ()):
             self._by_id.pop(removed, None)

@@ -17,8 +17,6 @@ from ._transport import Transport
 from ._wire import Request
 
 _HEARTBEAT, _SILENCE_SECONDS = "1s", 3.0
-_OPTIONAL = ("differences", "digest")
-"""These parameters only save data. Members of 0.6.0 and earlier reject them."""
 _DOWNLOAD = {"digest": None, "after": None}
 """Requests the whole state. A position without a digest would hide a restore."""
 
@@ -184,13 +182,9 @@ class Stream:
             is_refused = not is_temporary(error) and not isinstance(error, AccessError | ClosedError)
             if not is_slow:
                 self._digest_attempts.pop(attempt.endpoint, None)
-            if error.code == "invalid_argument" and any(query.get(name) for name in _OPTIONAL):
-                query |= dict.fromkeys(_OPTIONAL) | _DOWNLOAD
-            elif has_digest and is_refused:
-                query |= _DOWNLOAD
-            else:
+            if not (has_digest and is_refused):
                 raise
-        return await self._connect(attempt, query)
+        return await self._connect(attempt, query | _DOWNLOAD)
 
     async def _connect(self, attempt: Attempt, query: dict[str, Any]) -> _Event:
         async with self._transport.exchange(attempt, replace(self._request, query=query)):

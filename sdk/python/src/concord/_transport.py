@@ -126,7 +126,6 @@ class Transport:
         ids = None
         if request.once:
             ids = self._sequences.pop() if self._sequences else _request_ids()
-            # An old member would ignore the header for request IDs, but it rejects the parameter.
             request = replace(request, query={**request.query, "request-id": next(ids)})
         try:
             limit = (self.timeout if timeout is None else timeout) + request.delay
@@ -308,7 +307,7 @@ class Transport:
             body = json.loads(data)
         except ValueError:
             body = None
-        if not isinstance(body, dict) or (status >= 300 and not {"code", "message"} <= body.keys()):
+        if not isinstance(body, dict) or (status >= 300 and not {"code", "reason", "message", "outcome"} <= body.keys()):
             message = f"unexpected response with the status {status}: {data[:200].decode(errors='replace').strip()!r}"
             raise ConcordError(message) if 300 <= status < 500 and status != 429 else unavailable(message, outcome_unknown=True)
         return body
