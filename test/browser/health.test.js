@@ -68,7 +68,7 @@ test('a finding is one line until a click, and an info appears only on request',
   const findings = [
     { kind: 'refusals', severity: 'warning', headline: "the origin 'concord undo 1' is refused", evidence: 'seen at n1',
       step: 'see the callers', command: 'concord top --callers' },
-    { kind: 'deletion', severity: 'info', problem: 'web has deleted 100 keys', next: 'undo it' },
+    { kind: 'deletion', severity: 'info', headline: 'web has deleted 100 keys', step: 'undo it' },
   ];
   await page.route('**/cluster/diagnosis*', (route) => route.fulfill({ json: { findings } }));
   await page.reload();

@@ -42,7 +42,7 @@ interface Member {
   answered: boolean; connected: boolean; error?: string; silent_ms: number; lag_entries: number;
   unacknowledged?: boolean; fault?: string; copy?: { received_bytes: number; size_bytes: number };
   role?: string; revision?: number; version?: string; up_ms?: number;
-  zone?: string; never_vote?: boolean; demoted?: boolean; cluster_level?: number;
+  zone?: string; never_vote?: boolean; demoted?: boolean;
   disk?: { free_bytes: number };
   memory?: { state_bytes: number; resident_bytes: number; limit_bytes: number };
   load?: { keys: number; leases: number; watches: number; connections: number };

@@ -68,9 +68,8 @@ const circumstances = () => JSON.stringify([self.value, status.value?.cluster_id
 const readIdentity = (signal) => get('cluster/identity', {}, signal)
   .catch((error) => (isTemporary(error) || statusOf(error) === 401 ? Promise.reject(error) : { name: '' }));
 
-/** Behind a load balancer, a member of an older version can respond. @param {AbortSignal} signal */
-const readLoginPage = (signal) => get('login', {}, signal).then((page) => loginPage.set(page),
-  (error) => isTemporary(error) || loginPage.set({ cluster: '', passwords: true }));
+/** After an error, the next refresh tries again. @param {AbortSignal} signal */
+const readLoginPage = (signal) => get('login', {}, signal).then((page) => loginPage.set(page), () => {});
 
 /**
  * Without the header Concord-Cookie, a member ignores the login cookie.
@@ -105,7 +104,7 @@ export async function refreshCluster() {
     const caller = await get('auth/self', {}, signal);
     const [cluster, known] = await Promise.all([
       get('cluster/status', {}, signal), identity.value ?? readIdentity(signal),
-      // An older member has no rules. After another error, the last rules remain.
+      // After an error, the last rules remain.
       get('cluster/secret-keys', {}, signal).then(({ expression }) => markSecretKeys(expression), () => {}),
     ]);
     const replaced = clusterID.value && clusterID.value !== cluster.cluster_id;

@@ -11,10 +11,8 @@ import { Card, Table } from '../../parts/layout.js';
 import { Badge } from '../../parts/notices.js';
 
 /**
- * A member of 0.6.0 sends none of the optional fields that follow symptom.
- * @typedef {{kind: string, severity: string, subject: string, problem: string, next: string,
- *   detail?: string, symptom?: boolean, cause?: string, headline?: string, evidence?: string,
- *   step?: string, command?: string}} Finding
+ * @typedef {{kind: string, severity: string, subject: string, headline: string, step: string,
+ *   detail?: string, symptom?: boolean, cause?: string, evidence?: string, command?: string}} Finding
  */
 /** @typedef {Finding & {symptoms: Finding[]}} Problem */
 /** @typedef {{time_ms: number, member: string, text: string, position: number}} ClusterEvent */
@@ -55,20 +53,20 @@ const linesOf = (text) => (text ? text.split('\n') : []);
  * command appears as a command.
  * @param {{problem: Problem}} props
  */
-function ProblemLine({ problem: { severity, headline, problem, evidence, detail, step, next, command, symptoms } }) {
+function ProblemLine({ problem: { severity, headline, evidence, detail, step, command, symptoms } }) {
   const [open, setOpen] = useState(false);
   return html`
     <li class="finding">
       <button type="button" class="disclosure" aria-expanded=${open} onClick=${() => setOpen(!open)}>
         <${Icon} name="chevron" /><${Badge} tone=${tones[severity]}>${severity}<//>
-        <span class="finding-text">${headline ?? problem}</span>
+        <span class="finding-text">${headline}</span>
       </button>
       ${open && html`
         <dl>
           ${evidence && html`<dt>Evidence</dt>${linesOf(evidence).map((line) => html`<dd>${line}</dd>`)}`}
           ${detail && html`<dt>Detail</dt><dd>${detail}</dd>`}
-          ${symptoms.length > 0 && html`<dt>Symptoms</dt>${symptoms.map((s) => html`<dd>${s.headline ?? s.problem}</dd>`)}`}
-          <dt>Next step</dt><dd>${sentence(step ?? next)}</dd>
+          ${symptoms.length > 0 && html`<dt>Symptoms</dt>${symptoms.map((s) => html`<dd>${s.headline}</dd>`)}`}
+          <dt>Next step</dt><dd>${sentence(step)}</dd>
           ${linesOf(command).map((line) => html`<dd><${Command} line=${line} /></dd>`)}
         </dl>`}
     </li>`;

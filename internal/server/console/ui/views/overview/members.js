@@ -105,11 +105,10 @@ export function Members({ cluster, open }) {
       onClick=${() => open(ChangeMember, { member, change })}>
       ${changes[change].verb}
     </button>`;
-  const canDemote = cluster.members.some((m) => (m.cluster_level ?? 0) >= 3);
   /** @param {Member} m */
   const buttons = (m) => [
     m.answered && m.id !== cluster.leader && !m.never_vote && button(m, m.learner ? 'promote' : 'move-leader'),
-    !m.learner && cluster.health.voters > 1 && canDemote && button(m, 'demote'),
+    !m.learner && cluster.health.voters > 1 && button(m, 'demote'),
   ];
   /** @param {Member} m */
   const role = (m) => (m.id === cluster.leader ? 'leader' : m.role ?? (m.learner ? 'learner' : 'voter'));
