@@ -104,10 +104,12 @@ type storedInstance struct {
 	Tags    []string          `json:"tags,omitempty"`
 	Meta    map[string]string `json:"meta,omitempty"`
 	Weight  int               `json:"weight,omitempty"`
-	// AllTags is used instead of Tags if any tag contains a space or a comma. If such a tag were in
-	// Tags, clients of Concord's first release would ignore the whole service instance.
+	// AllTags is used instead of Tags if any tag contains a space or a comma. Stored instances
+	// have this form, and a registration is unchanged only if its bytes equal the stored ones.
 	AllTags []string `json:"all_tags,omitempty"`
 }
+
+func isExtendedTag(tag string) bool { return strings.ContainsAny(tag, " ,") }
 
 // Value encodes the service instance as JSON, in the form in which the registry stores it.
 func (in Instance) Value() []byte {

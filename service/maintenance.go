@@ -16,9 +16,7 @@ import (
 // Deregistering it and registering it again does not enable it. The reason is optional: one line of
 // at most 500 bytes.
 //
-// The errors include:
-//   - [ErrNotRegistered], if the instance is neither registered nor disabled
-//   - a wrapped [kv.ErrUnsupported], while a member runs an older version
+// Disable returns [ErrNotRegistered] if the instance is neither registered nor disabled.
 func Disable(ctx context.Context, s kv.KV, name, id, reason string) error {
 	ref, err := parseRef(name, id)
 	if err != nil {
@@ -26,9 +24,6 @@ func Disable(ctx context.Context, s kv.KV, name, id, reason string) error {
 	}
 	if len(reason) > servicekey.MaxReason || !utf8.ValidString(reason) || strings.ContainsFunc(reason, unicode.IsControl) {
 		return invalidf("invalid reason %s: must be one line of text with at most %d bytes", quote(reason), servicekey.MaxReason)
-	}
-	if err := requireSupport(ctx, s, "disabled instances"); err != nil {
-		return err
 	}
 	m := servicekey.MaintenanceValue{Reason: reason}
 	value, _ := json.Marshal(m) // never fails for this type

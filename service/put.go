@@ -77,11 +77,12 @@ func invalidTTL(ttl time.Duration) error {
 	return invalidf("invalid TTL %v: must be at least %v", ttl, MinTTL)
 }
 
+type memberLister interface {
+	Members(context.Context) ([]kv.Member, error)
+}
+
 func validate(ctx context.Context, s kv.Store, in Instance) (Instance, error) {
 	in, err := in.Validate()
-	if err == nil && in.extension() != "" {
-		err = requireSupport(ctx, s, in.extension())
-	}
 	cluster, ok := s.(memberLister)
 	if err != nil || in.Check == nil || !ok {
 		return in, err

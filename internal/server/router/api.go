@@ -35,7 +35,7 @@ func (p *Router) AddAPI(store kv.Store, more ...httpapi.Route) {
 		historyapi.Routes(cfg.Capabilities.History, cfg.Capabilities.Schemas, cfg.Limits),
 		locksapi.Routes(p.gate.Renewing(store)), queuesapi.Routes(cfg.Limits),
 		servicesapi.Routes(servicesapi.Config{
-			Store: p.gate.Renewing(store), Members: cfg.Cluster.Members, Status: cfg.Cluster.Status,
+			Store: p.gate.Renewing(store), Members: cfg.Cluster.Members,
 			EventMemory: func(request context.Context) func(context.Context, int64) (func(), error) {
 				return p.streamMemory(request).ReserveEvents
 			},

@@ -25,8 +25,6 @@ type Config struct {
 	Store kv.Store
 	// Members returns the member list.
 	Members func(context.Context) ([]kv.Member, error)
-	// Status returns the status of the member.
-	Status func() kv.Status
 	// EventMemory returns a function that reserves memory for the watch events of one request. See
 	// [kv.WatchRequest.Reserve].
 	EventMemory func(request context.Context) func(ctx context.Context, bytes int64) (release func(), err error)
@@ -197,20 +195,14 @@ func respond(w http.ResponseWriter, format string, body []byte, services ...serv
 	_, _ = w.Write(body) // the client may have closed the connection
 }
 
-// storeWithMembers is a store that also provides the member list. [service.Put] uses the list in
-// two ways. It rejects health checks that target a member's port. It also rejects features that
-// some member does not support.
+// storeWithMembers is a store that also provides the member list. [service.Put] uses the list to
+// reject health checks that target a member's port.
 type storeWithMembers struct {
 	kv.Store
 	members func(context.Context) ([]kv.Member, error)
-	status  func() kv.Status
 }
 
 func (s storeWithMembers) Members(ctx context.Context) ([]kv.Member, error) { return s.members(ctx) }
-
-func (s storeWithMembers) Level(context.Context) (kv.ClusterLevel, error) {
-	return kv.ClusterLevel{Current: s.status().ClusterLevel}, nil
-}
 
 // put registers an instance, or renews its lease.
 func (a *api) put(r *httpapi.Request, body *service.Instance) (out wire.Registered, err error) {
@@ -231,7 +223,7 @@ func (a *api) put(r *httpapi.Request, body *service.Instance) (out wire.Register
 	if ttl == 0 && in.Check == nil {
 		ttl = service.DefaultTTL
 	}
-	ctx, s := r.Context(), storeWithMembers{Store: r.Store, members: a.Members, status: a.Status}
+	ctx, s := r.Context(), storeWithMembers{Store: r.Store, members: a.Members}
 	if err := checkState(ctx, s, &in); err != nil {
 		return out, err
 	}
@@ -302,7 +294,7 @@ func (a *api) disable(r *httpapi.Request, _ *wire.None) (out wire.Maintenance, e
 	if err := r.Params.Err(); err != nil {
 		return out, err
 	}
-	s := storeWithMembers{Store: r.Store, members: a.Members, status: a.Status}
+	s := storeWithMembers{Store: r.Store, members: a.Members}
 	return out, service.Disable(r.Context(), s, out.Service, out.ID, out.Reason)
 }
 
