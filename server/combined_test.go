@@ -45,12 +45,12 @@ func (s *waitingStore) Range(ctx context.Context, r kv.Range) (kv.RangeResult, e
 	return s.Store.Range(ctx, r)
 }
 
-func openCallStream(t *testing.T, method string) (_ grpc.ClientStream, _ *waitingStore, stop func()) {
+func openCallStream(t *testing.T) (_ grpc.ClientStream, _ *waitingStore, stop func()) {
 	t.Helper()
 	store := &waitingStore{Store: kvtest.NewModel(kv.Limits{}), release: make(chan struct{})}
 	addrs, stop := start(t, store, new(testCluster), server.Config{Drain: time.Hour})
 	conn := dial(t, addrs[0].String(), insecure.NewCredentials())
-	stream, err := conn.NewStream(t.Context(), &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, method)
+	stream, err := conn.NewStream(t.Context(), &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, extension.CombinedMethod)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -116,7 +116,7 @@ func codeOfResult(t *testing.T, result extension.Item) codes.Code {
 
 func TestCombinedCallsHaveTheirOwnResults(t *testing.T) {
 	t.Parallel()
-	stream, store, _ := openCallStream(t, extension.CombinedMethod)
+	stream, store, _ := openCallStream(t)
 	late := readItem(2, "wait")
 	late.TimeoutMs = 1
 	undecodable := extension.Item{Call: 5, Kind: extension.KindPut, Data: []byte{0xff}}
@@ -139,7 +139,7 @@ func TestCombinedCallsHaveTheirOwnResults(t *testing.T) {
 
 func TestCombinedCallsExpireSeparately(t *testing.T) {
 	t.Parallel()
-	stream, store, _ := openCallStream(t, extension.CombinedMethod)
+	stream, store, _ := openCallStream(t)
 	began := time.Now()
 	for _, ms := range []uint64{3_600_000, 40, 1, 20} {
 		item := readItem(ms, "wait")
@@ -160,7 +160,7 @@ func TestCombinedCallsExpireSeparately(t *testing.T) {
 
 func TestLargeCombinedResultDoesNotDelayOthers(t *testing.T) {
 	t.Parallel()
-	stream, store, _ := openCallStream(t, extension.CombinedMethod)
+	stream, store, _ := openCallStream(t)
 	value := bytes.Repeat([]byte("0123456789"), 100_000)
 	if _, err := kv.Put(t.Context(), store, "large", value); err != nil {
 		t.Fatal(err)
@@ -184,7 +184,7 @@ func TestLargeCombinedResultDoesNotDelayOthers(t *testing.T) {
 
 func TestCombinedStreamLimitsItsCalls(t *testing.T) {
 	t.Parallel()
-	stream, store, _ := openCallStream(t, extension.CombinedMethod)
+	stream, store, _ := openCallStream(t)
 	const calls = extension.MaxCombinedCalls + 100
 	for call := range uint64(calls) {
 		sendItems(t, stream, readItem(call, "wait"))
@@ -205,7 +205,7 @@ func TestInvalidCombinedMessages(t *testing.T) {
 		"truncated":     extension.Batch(nil).Append(readItem(1, "a"))[:5],
 		"too large":     extension.Batch(nil).Append(readItem(1, string(make([]byte, extension.MaxBatchBytes)))),
 	} {
-		stream, _, _ := openCallStream(t, extension.CombinedMethod)
+		stream, _, _ := openCallStream(t)
 		err := send(stream, message.Message())
 		for err == nil {
 			_, err = receiveBatch(stream)
@@ -216,13 +216,11 @@ func TestInvalidCombinedMessages(t *testing.T) {
 	}
 }
 
-// Released clients send one call at a time, and rely on the status of a member that stops.
-func TestStopCompletesTheCallOfASequentialStream(t *testing.T) {
+// Clients rely on the status of a member that stops.
+func TestStopCompletesCombinedCalls(t *testing.T) {
 	t.Parallel()
-	stream, store, stop := openCallStream(t, extension.KVStreamMethods[pb.KV_Range_FullMethodName])
-	if err := stream.SendMsg(&pb.RangeRequest{Key: []byte("wait")}); err != nil {
-		t.Fatal(err)
-	}
+	stream, store, stop := openCallStream(t)
+	sendItems(t, stream, readItem(1, "wait"))
 	poll.Until(t, "the call has started", func() bool { return store.waiting.Load() == 1 })
 	stopped := make(chan struct{})
 	go func() {
@@ -230,10 +228,10 @@ func TestStopCompletesTheCallOfASequentialStream(t *testing.T) {
 		stop()
 	}()
 	close(store.release)
-	if err := stream.RecvMsg(new(pb.RangeResponse)); err != nil {
-		t.Errorf("the call in progress returned %v, want its response", err)
+	if result := receiveResults(t, stream, 1)[0]; result.Kind != extension.KindResponse {
+		t.Errorf("the call in progress returned %+v, want its response", result)
 	}
-	if err := stream.RecvMsg(new(pb.RangeResponse)); rpctypes.Error(err) != rpctypes.ErrStopped {
+	if _, err := receiveBatch(stream); rpctypes.Error(err) != rpctypes.ErrStopped {
 		t.Errorf("the stream ended with %v, want %v", err, rpctypes.ErrStopped)
 	}
 	<-stopped

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/concord-kv/concord/concordtest"
+	"github.com/concord-kv/concord/internal/api/extension"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
 	"github.com/concord-kv/concord/test/harness/poll"
@@ -58,37 +59,36 @@ func TestCompressedRequestsWaitForMemory(t *testing.T) {
 	t.Parallel()
 	zeros, random := make([]byte, 1<<20), make([]byte, 1<<20)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(random)
-	for _, method := range []string{"/etcdserverpb.KV/Put", "/concord.KVStream/Put"} {
-		for _, value := range [][]byte{zeros, random} {
-			s, store, _ := startBlocking(t, time.Minute)
-			conn := dialWithGzip(t, s)
-			results := make(chan error, 3)
-			for range cap(results) {
-				go func() {
-					results <- conn.Invoke(t.Context(), method, &pb.PutRequest{Key: []byte("large"), Value: value}, new(pb.PutResponse))
-				}()
-			}
-			for left := int64(cap(results) - 1); left >= 0; left-- {
-				<-store.started
-				poll.Until(t, "the other requests to wait", func() bool {
-					select {
-					case <-store.started:
-						t.Fatalf("%s: two requests run at once", method)
-					default:
-					}
-					return s.limits.Requests.Waiting()+s.limits.Decompressed.Waiting() == left
-				})
-				must(t, conn.Invoke(t.Context(), method, &pb.PutRequest{Key: []byte("small")}, new(pb.PutResponse)))
-				store.next <- struct{}{}
-				must(t, <-results)
-			}
-			got, err := pb.NewKVClient(conn).Range(t.Context(), &pb.RangeRequest{Key: []byte("large")})
-			must(t, err)
-			if !bytes.Equal(got.Kvs[0].Value, value) {
-				t.Errorf("%s: the stored value differs", method)
-			}
-			awaitRelease(t, s)
+	const method = "/etcdserverpb.KV/Put"
+	for _, value := range [][]byte{zeros, random} {
+		s, store, _ := startBlocking(t, time.Minute)
+		conn := dialWithGzip(t, s)
+		results := make(chan error, 3)
+		for range cap(results) {
+			go func() {
+				results <- conn.Invoke(t.Context(), method, &pb.PutRequest{Key: []byte("large"), Value: value}, new(pb.PutResponse))
+			}()
 		}
+		for left := int64(cap(results) - 1); left >= 0; left-- {
+			<-store.started
+			poll.Until(t, "the other requests to wait", func() bool {
+				select {
+				case <-store.started:
+					t.Fatal("two requests run at once")
+				default:
+				}
+				return s.limits.Requests.Waiting()+s.limits.Decompressed.Waiting() == left
+			})
+			must(t, conn.Invoke(t.Context(), method, &pb.PutRequest{Key: []byte("small")}, new(pb.PutResponse)))
+			store.next <- struct{}{}
+			must(t, <-results)
+		}
+		got, err := pb.NewKVClient(conn).Range(t.Context(), &pb.RangeRequest{Key: []byte("large")})
+		must(t, err)
+		if !bytes.Equal(got.Kvs[0].Value, value) {
+			t.Error("the stored value differs")
+		}
+		awaitRelease(t, s)
 	}
 }
 
@@ -101,16 +101,19 @@ func awaitRelease(t *testing.T, s *Server) {
 
 func TestAbandonedCompressedRequests(t *testing.T) {
 	t.Parallel()
-	for _, method := range []string{"/etcdserverpb.KV/Put", "/concord.KVStream/Put"} {
+	for _, method := range []string{"/etcdserverpb.KV/Put", extension.CombinedMethod} {
 		s, store, _ := startBlocking(t, time.Minute)
 		conn := dialWithGzip(t, s)
-		for range 3 {
+		send := func(method string) {
 			stream, err := conn.NewStream(t.Context(), bothWays, method)
 			must(t, err)
 			must(t, stream.SendMsg(&pb.PutRequest{Key: []byte("large"), Value: make([]byte, 1<<20)}))
 			must(t, stream.CloseSend())
 		}
+		send("/etcdserverpb.KV/Put")
 		<-store.started
+		send(method)
+		send(method)
 		poll.Until(t, "two requests to wait", func() bool { return s.limits.Decompressed.Waiting() == 2 })
 		if queuedMemory(s) == 0 {
 			t.Errorf("%s: the waiting requests do not count for their connection", method)
@@ -152,21 +155,23 @@ func TestRefusedCompressedRequests(t *testing.T) {
 	t.Parallel()
 	s := runServer(t, kvtest.NewModel(kv.Limits{}), leaderCluster{}, Config{Limits: kv.Limits{RequestBytes: 1 << 20}}, func(*Server) {})
 	conn := dialWithGzip(t, s)
-	for _, method := range []string{"/etcdserverpb.KV/Put", "/concord.KVStream/Put"} {
-		for _, c := range []struct {
-			compressor string
-			size       int
-			want       codes.Code
-		}{
-			{gzip.Name, 1<<20 - 100, codes.OK},
-			{gzip.Name, 1 << 20, codes.InvalidArgument},
-			{gzip.Name, 1<<20 + messageSlack, codes.ResourceExhausted},
-			{"other", 1, codes.Unimplemented}, // TestMain registers it
-		} {
-			put := &pb.PutRequest{Key: []byte("k"), Value: make([]byte, c.size)}
-			if err := conn.Invoke(t.Context(), method, put, new(pb.PutResponse), grpc.UseCompressor(c.compressor)); status.Code(err) != c.want {
-				t.Errorf("%s with %d bytes and %s: got %v, want %v", method, c.size, c.compressor, err, c.want)
-			}
+	const unary = "/etcdserverpb.KV/Put"
+	for _, c := range []struct {
+		method, compressor string
+		size               int
+		want               codes.Code
+	}{
+		{unary, gzip.Name, 1<<20 - 100, codes.OK},
+		{unary, gzip.Name, 1 << 20, codes.InvalidArgument},
+		{unary, gzip.Name, 1<<20 + messageSlack, codes.ResourceExhausted},
+		{unary, "other", 1, codes.Unimplemented}, // TestMain registers it
+		{extension.CombinedMethod, gzip.Name, 1 << 20, codes.InvalidArgument},
+		{extension.CombinedMethod, gzip.Name, 1<<20 + messageSlack, codes.ResourceExhausted},
+		{extension.CombinedMethod, "other", 1, codes.Unimplemented},
+	} {
+		put := &pb.PutRequest{Key: []byte("k"), Value: make([]byte, c.size)}
+		if err := conn.Invoke(t.Context(), c.method, put, new(pb.PutResponse), grpc.UseCompressor(c.compressor)); status.Code(err) != c.want {
+			t.Errorf("%s with %d bytes and %s: got %v, want %v", c.method, c.size, c.compressor, err, c.want)
 		}
 	}
 	awaitRelease(t, s)

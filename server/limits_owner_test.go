@@ -56,25 +56,29 @@ func (p *memberServer) exchange(ctx context.Context, method, path string, body i
 
 func TestLargeRequestAfterSmallOneWaitsOnlyForMemory(t *testing.T) {
 	t.Parallel()
-	s, store, put := startBlocking(t, time.Minute)
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
-	defer cancel()
-	stream, err := dialWithGzip(t, s).NewStream(ctx, bothWays, "/concord.KVStream/Put", uncompressed)
-	must(t, err)
-	must(t, stream.SendMsg(&pb.PutRequest{Key: []byte("large")})) // small, but it blocks
-	<-store.started
-	other := make(chan error, 1)
-	go func() { other <- put(ctx, "large", 1<<20) }()
-	<-store.started
+	const create = "\x0a\x05\x0a\x03key" // the field "create_request"
+	for _, compression := range []grpc.CallOption{uncompressed, withGzip} {
+		s, store, _ := startBlocking(t, time.Minute)
+		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+		defer cancel()
+		conn := dialWithGzip(t, s)
+		stream, err := conn.NewStream(ctx, bothWays, pb.Watch_Watch_FullMethodName, compression)
+		must(t, err)
+		must(t, stream.SendMsg(paddedRequest(create, 0)))
+		must(t, stream.RecvMsg(new(pb.WatchResponse)))
+		other := make(chan error, 1)
+		go func() {
+			_, err := pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte("large"), Value: make([]byte, 1<<20)}, compression)
+			other <- err
+		}()
+		<-store.started
 
-	must(t, stream.SendMsg(&pb.PutRequest{Key: []byte("second"), Value: make([]byte, 1<<20)}))
-	poll.Until(t, "the start of the second request", func() bool { return s.limits.Usage().IncompleteBytes > 0 })
-	store.next <- struct{}{}
-	must(t, stream.RecvMsg(new(pb.PutResponse)))
-	poll.Until(t, "the second request to wait", func() bool { return s.limits.Requests.Waiting() == 1 })
-	store.next <- struct{}{}
-	must(t, <-other)
-	must(t, stream.RecvMsg(new(pb.PutResponse)))
+		must(t, stream.SendMsg(paddedRequest(create, 1<<20)))
+		poll.Until(t, "the second request to wait", func() bool { return s.limits.Requests.Waiting()+s.limits.Decompressed.Waiting() == 1 })
+		store.next <- struct{}{}
+		must(t, <-other)
+		must(t, stream.RecvMsg(new(pb.WatchResponse)))
+	}
 }
 
 // A call that can stay open for ever must not hold the memory for which other requests wait.

@@ -14,7 +14,10 @@ import (
 
 	"golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/types/known/emptypb"
 
+	"github.com/concord-kv/concord/internal/server/grpcwire"
 	"github.com/concord-kv/concord/internal/server/grpcwire/http2test"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
@@ -28,15 +31,18 @@ func TestRefusedMessageCountsWhileItsStatusWaits(t *testing.T) {
 	const frame, frames = 16 << 10, 15
 	for name, sent := range map[string]int{"complete": frames, "truncated": frames - 1} {
 		t.Run(name, func(t *testing.T) {
-			s, connect := startLimited(t, 4*frame)
-			c := connect()
+			cfg := Config{Clients: ClientLimits{ArrivingBytes: 4 * frame}}
+			s := runServer(t, kvtest.NewModel(kv.Limits{}), leaderCluster{}, cfg, addGreeter)
+			c, err := net.Dial("tcp", s.Addrs()[0].String())
+			must(t, err)
+			defer c.Close()
+			must(t, c.SetDeadline(time.Now().Add(20*time.Second)))
 			client, responses := http2test.NewClient(t, c), http2.NewFramer(nil, c)
-			client.Header = rangeStreamHeader(t)
+			client.Header = greeterHeader(t)
 			must(t, client.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: 0}))
 			must(t, client.OpenStream(1))
-			must(t, client.WriteData(1, false, append(http2test.LengthPrefix(3), 0x0a, 1, 'a')))
 			awaitFrame(t, responses, http2.FrameHeaders)
-			time.Sleep(100 * time.Millisecond) // nothing shows that the handler asks for the next request
+			time.Sleep(100 * time.Millisecond) // nothing shows that the handler asks for the request
 			must(t, client.WriteData(1, false, http2test.LengthPrefix(frames*frame)))
 			for i := range sent {
 				must(t, client.WriteData(1, sent < frames && i == sent-1, make([]byte, frame)))
@@ -52,11 +58,27 @@ func TestRefusedMessageCountsWhileItsStatusWaits(t *testing.T) {
 	}
 }
 
-func rangeStreamHeader(t *testing.T) []byte {
+// addGreeter adds a method that responds before it receives a request. The status of the server's
+// own methods waits only while the whole connection is blocked, which a test cannot time.
+func addGreeter(s *Server) {
+	greet := func(_ any, stream grpc.ServerStream) error {
+		if err := stream.SendMsg(new(emptypb.Empty)); err != nil {
+			return err
+		}
+		return stream.RecvMsg(new(emptypb.Empty))
+	}
+	receiver := grpcwire.Receiver{MaxBytes: s.receiveBytes(), CheckCaller: s.checkCaller, Limits: s.limits}
+	receiver.Registrar(s.grpc).RegisterService(&grpc.ServiceDesc{
+		ServiceName: "test.Greeter",
+		Streams:     []grpc.StreamDesc{{StreamName: "Greet", ClientStreams: true, ServerStreams: true, Handler: greet}},
+	}, nil)
+}
+
+func greeterHeader(t *testing.T) []byte {
 	var block bytes.Buffer
 	encoder := hpack.NewEncoder(&block)
 	for _, f := range [][2]string{
-		{":method", "POST"}, {":scheme", "http"}, {":path", "/concord.KVStream/Range"},
+		{":method", "POST"}, {":scheme", "http"}, {":path", "/test.Greeter/Greet"},
 		{":authority", "x"}, {"content-type", "application/grpc"},
 	} {
 		must(t, encoder.WriteField(hpack.HeaderField{Name: f[0], Value: f[1]}))

@@ -14,9 +14,11 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/status"
 
+	"github.com/concord-kv/concord/internal/api/extension"
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
+	"github.com/concord-kv/concord/test/harness/combined"
 	"github.com/concord-kv/concord/test/harness/poll"
 )
 
@@ -47,19 +49,26 @@ func serveFaulty(t *testing.T, log *panicCounter) map[string]func(key string) er
 	cfg := Config{Logger: slog.New(slog.NewTextHandler(log, nil))}
 	s := runServer(t, faultyStore{kvtest.NewModel(kv.Limits{})}, leaderCluster{}, cfg, func(*Server) {})
 	conn := dialWithGzip(t, s)
-	call := func(method string) func(string) error {
-		return func(key string) error {
-			put := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(key)}}}
-			err := conn.Invoke(t.Context(), method, &pb.TxnRequest{Success: []*pb.RequestOp{put}}, new(pb.TxnResponse))
-			if err != nil {
-				return wire.FromStatus(status.Convert(err))
-			}
-			return nil
+	txnOf := func(key string) *pb.TxnRequest {
+		put := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(key)}}}
+		return &pb.TxnRequest{Success: []*pb.RequestOp{put}}
+	}
+	convert := func(err error) error {
+		if err != nil {
+			return wire.FromStatus(status.Convert(err))
 		}
+		return nil
 	}
 	return map[string]func(string) error{
-		"unary":  call("/etcdserverpb.KV/Txn"),
-		"stream": call("/concord.KVStream/Txn"),
+		"unary": func(key string) error {
+			_, err := pb.NewKVClient(conn).Txn(t.Context(), txnOf(key))
+			return convert(err)
+		},
+		"stream": func(key string) error {
+			stream, err := conn.NewStream(t.Context(), bothWays, extension.CombinedMethod)
+			must(t, err)
+			return convert(combined.Call(stream, pb.KV_Txn_FullMethodName, txnOf(key)))
+		},
 		"HTTP": func(key string) error {
 			body := strings.NewReader(`{"then":[{"put":"` + key + `","value":"1"}]}`)
 			if code, _ := webClientOf(s).exchange(t.Context(), http.MethodPost, "/v1/txn", body); code != http.StatusOK {

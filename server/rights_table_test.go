@@ -60,10 +60,10 @@ func rows() (all []row) {
 				r.body = before + `"` + base64.StdEncoding.EncodeToString([]byte(key)) + `"` + after
 			}
 			all = append(all, r)
-			if stream, ok := extension.KVStreamMethods[r.method]; ok {
+			if _, ok := extension.CombinedKinds[r.method]; ok {
 				combined := r
-				r.method, combined.method, combined.inner = stream, extension.CombinedMethod, r.method
-				all = append(all, r, combined)
+				combined.method, combined.inner = extension.CombinedMethod, r.method
+				all = append(all, combined)
 			}
 		}
 	}

@@ -10,6 +10,9 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 )
 
+// KVStream is the name of the gRPC service that api/kvstream.proto defines.
+const KVStream = "concord.KVStream"
+
 // CombinedMethod is the method of [KVStream] that carries many calls at the same time.
 const CombinedMethod = "/" + KVStream + "/Combined"
 

@@ -110,19 +110,17 @@ type recordingRegistrar struct{ streams []grpc.StreamDesc }
 
 func (r *recordingRegistrar) RegisterService(desc *grpc.ServiceDesc, _ any) { r.streams = desc.Streams }
 
-func TestOnlyStreamsThatRespondAtOnceHoldMemory(t *testing.T) {
-	for method, want := range map[string]bool{"Put": true, "Combined": false} {
-		handle := func(_ any, stream grpc.ServerStream) error {
-			released := false
-			stream.(*call).hold(func() { released = true })
-			if released == want {
-				t.Errorf("%s: the memory is released: %v", method, released)
-			}
-			return nil
+func TestStreamsHoldNoMemory(t *testing.T) {
+	handle := func(_ any, stream grpc.ServerStream) error {
+		holds := true
+		stream.(*call).hold(func() { holds = false })
+		if holds {
+			t.Error("a stream holds the memory of its request")
 		}
-		server := new(recordingRegistrar)
-		desc := grpc.ServiceDesc{ServiceName: "concord.KVStream", Streams: []grpc.StreamDesc{{StreamName: method, Handler: handle}}}
-		new(Receiver).Registrar(server).RegisterService(&desc, nil)
-		must(t, server.streams[0].Handler(nil, contextStream{ctx: t.Context()}))
+		return nil
 	}
+	server := new(recordingRegistrar)
+	desc := grpc.ServiceDesc{ServiceName: "concord.KVStream", Streams: []grpc.StreamDesc{{StreamName: "Combined", Handler: handle}}}
+	new(Receiver).Registrar(server).RegisterService(&desc, nil)
+	must(t, server.streams[0].Handler(nil, contextStream{ctx: t.Context()}))
 }

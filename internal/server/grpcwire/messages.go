@@ -32,15 +32,14 @@ type announcement struct {
 }
 
 // nextMessage is called before the handler receives a request. It waits for the length prefix. The
-// result is empty if the message has arrived, or never will. See [pendingCall] for sequential.
-func (i *Parser) nextMessage(ctx context.Context, stream uint32, sequential bool) (announcement, error) {
+// result is empty if the message has arrived, or never will.
+func (i *Parser) nextMessage(ctx context.Context, stream uint32) (announcement, error) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	c := i.calls[stream]
 	if c == nil {
 		return announcement{}, nil
 	}
-	c.sequential = sequential
 	c.messages.asked++
 	if c.messages.arrived >= c.messages.asked {
 		c.queues.requests.remove(1)

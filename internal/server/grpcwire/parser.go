@@ -125,11 +125,9 @@ type pendingCall struct {
 	reservation *limits.Reservation // of the current message, or nil
 	// arriving counts the current message if the server can refuse it by itself. Otherwise it is
 	// nil.
-	arriving *limits.Source
-	// sequential is true if the handler responds to each request before it receives the next.
-	sequential bool
-	responded  bool // the handler of a call with one request has returned
-	isBacklog  bool
+	arriving  *limits.Source
+	responded bool // the handler of a call with one request has returned
+	isBacklog bool
 
 	messageBytes int64 // size of the current message
 	queues       callQueues
@@ -268,8 +266,8 @@ func (i *Parser) discharge(c *pendingCall) {
 // the stream and promises that nothing was done, so no earlier request of the stream may be
 // running.
 func (i *Parser) separate(c *pendingCall) {
-	isOnlyRequest := c.messages.arrived == 0 || c.sequential
-	if c.messageBytes <= limits.SmallMessage || !isOnlyRequest || i.closed || !i.internals.countsQueues() {
+	isFirstRequest := c.messages.arrived == 0
+	if c.messageBytes <= limits.SmallMessage || !isFirstRequest || i.closed || !i.internals.countsQueues() {
 		return
 	}
 	memory := c.memory

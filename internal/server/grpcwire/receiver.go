@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"path"
 	"sync"
 	"sync/atomic"
 
@@ -17,7 +16,6 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/etcdapi"
 	"github.com/concord-kv/concord/internal/api/etcdapi/kvstream"
-	"github.com/concord-kv/concord/internal/api/extension"
 	"github.com/concord-kv/concord/internal/server/limits"
 )
 
@@ -55,9 +53,8 @@ func (r receiverRegistrar) RegisterService(desc *grpc.ServiceDesc, impl any) {
 		wrapped.Streams = append(wrapped.Streams, r.wrap(desc.ServiceName, asStream(m), mayHold))
 	}
 	for _, m := range desc.Streams {
-		// Combined can wait for its client with a request in hand, and counts that request itself.
-		mayHold := desc.ServiceName == extension.KVStream && m.StreamName != path.Base(extension.CombinedMethod)
-		wrapped.Streams = append(wrapped.Streams, r.wrap(desc.ServiceName, m, mayHold))
+		// A stream can wait for its client with a request in hand, so it holds no shared memory.
+		wrapped.Streams = append(wrapped.Streams, r.wrap(desc.ServiceName, m, false))
 	}
 	r.next.RegisterService(&wrapped, impl)
 }
@@ -79,7 +76,7 @@ func (r *Receiver) wrap(service string, m grpc.StreamDesc, mayHold bool) grpc.St
 	isKeyCall := kind.IsKeyCall() && single && isUnary
 	m.ClientStreams = true
 	m.Handler = func(srv any, stream grpc.ServerStream) (err error) {
-		c := &call{ServerStream: stream, receiver: r, single: single, isUnary: isUnary, kind: kind, sequential: mayHold, mayHold: mayHold}
+		c := &call{ServerStream: stream, receiver: r, single: single, isUnary: isUnary, kind: kind, mayHold: mayHold}
 		if c.gzip, err = usesGzip(stream.Context()); err != nil {
 			return err
 		}
@@ -129,15 +126,14 @@ func usesGzip(ctx context.Context) (bool, error) {
 type call struct {
 	// Set at the start, then read only.
 	grpc.ServerStream
-	receiver   *Receiver
-	parser     *Parser         // nil if the sizes of messages are unknown
-	account    *limits.Account // nil if the connection is unknown
-	id         uint32
-	gzip       bool
-	single     bool // the method has exactly one request
-	isUnary    bool // each request is a call with one response
-	kind       limits.CallKind
-	sequential bool // see [pendingCall]
+	receiver *Receiver
+	parser   *Parser         // nil if the sizes of messages are unknown
+	account  *limits.Account // nil if the connection is unknown
+	id       uint32
+	gzip     bool
+	single   bool // the method has exactly one request
+	isUnary  bool // the request counts as a call; see [limits.Account.AdmitCall]
+	kind     limits.CallKind
 
 	hasRequest atomic.Bool // the handler has received that one request
 
@@ -181,7 +177,7 @@ func (c *call) admitNext() (release func(), arriving *limits.Source, err error) 
 		return nil, nil, nil
 	}
 	ctx, r := c.Context(), c.receiver
-	next, err := c.parser.nextMessage(ctx, c.id, c.sequential)
+	next, err := c.parser.nextMessage(ctx, c.id)
 	if err != nil || next.size <= StreamWindow {
 		return nil, next.arriving, err
 	}

@@ -150,23 +150,20 @@ func (l *Limits) awaitStream(ctx context.Context, c *Account, s sender, isLastin
 	return l.awaitShare(ctx, c, 0, kv.ErrTooManyStreams)
 }
 
-// ServeCalls serves a gRPC stream that carries many unary calls. The stream does not count towards
-// Config.Streams.
+// ServeCalls serves a stream of [extension.CombinedMethod], which carries many unary calls. The
+// stream does not count towards Config.Streams.
 //
 // The callback must receive only on its first argument, and send only on its second.
-func (l *Limits) ServeCalls(name string, stream grpc.ServerStream, serve func(requests, responses grpc.ServerStream) error) error {
+func (l *Limits) ServeCalls(stream grpc.ServerStream, serve func(requests, responses grpc.ServerStream) error) error {
 	client := etcdapi.ClientOf(stream.Context())
 	s := l.identify(stream.Context(), client)
 	// The stream does not wait, because its client can send the calls separately.
 	c := l.assign(s)
-	isLasting := name == extension.CombinedMethod // the other streams carry one call
-	if c != nil && !c.mayExceedShare(isLasting) && !c.fits(0) {
+	if c != nil && !c.mayExceedShare(true) && !c.fits(0) {
 		l.limitReached("memory", l.open.budget.Load())
 		return etcdapi.StatusOf(l.reject(s, kv.ErrOverloaded))
 	}
-	if isLasting {
-		defer c.beginLasting()()
-	}
+	defer c.beginLasting()()
 	if err := stream.SendHeader(nil); err != nil {
 		return err
 	}
@@ -174,7 +171,7 @@ func (l *Limits) ServeCalls(name string, stream grpc.ServerStream, serve func(re
 	ctx := etcdapi.WithParsedHeaders(stream.Context())
 	// Receive on the original stream, which has no rate limit, because each call that it carries is
 	// limited separately. Send on the wrapped stream, which detects a client that stops reading.
-	return l.serveStream(ctx, name, func(limited grpc.ServerStream) error { return serve(stream, limited) }, stream, s)
+	return l.serveStream(ctx, extension.CombinedMethod, func(limited grpc.ServerStream) error { return serve(stream, limited) }, stream, s)
 }
 
 // endsWithContext lists the gRPC methods whose handlers return as soon as their context is
@@ -182,11 +179,7 @@ func (l *Limits) ServeCalls(name string, stream grpc.ServerStream, serve func(re
 var endsWithContext = map[string]bool{
 	"/etcdserverpb.Watch/Watch":          true,
 	"/etcdserverpb.Lease/LeaseKeepAlive": true,
-	"/concord.KVStream/Range":            true,
-	"/concord.KVStream/Put":              true,
-	"/concord.KVStream/DeleteRange":      true,
-	"/concord.KVStream/Txn":              true,
-	"/concord.KVStream/Combined":         true,
+	extension.CombinedMethod:             true,
 }
 
 // serveStream runs the handler of a stream, and cancels it if the client stops reading responses.
@@ -195,7 +188,7 @@ func (l *Limits) serveStream(
 ) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	s := &limitedStream{ServerStream: stream, ctx: ctx, limits: l, from: from, metered: !strings.HasPrefix(name, "/concord.KVStream/")}
+	s := &limitedStream{ServerStream: stream, ctx: ctx, limits: l, from: from, metered: name != extension.CombinedMethod}
 	s.pendingWrite.abort = func() { cancel(kv.ErrSlowReader) }
 	defer l.slowReaders.add(&s.pendingWrite)()
 	var err error

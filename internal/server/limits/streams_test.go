@@ -14,7 +14,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/concord-kv/concord/internal/api/etcdapi"
-	"github.com/concord-kv/concord/internal/api/extension"
 	"github.com/concord-kv/concord/internal/api/gate"
 )
 
@@ -43,7 +42,7 @@ func TestCombinedStreamsAboveTheShareAreRefused(t *testing.T) {
 		results := make(chan error, fewCalls+1)
 		for i := range cap(results) {
 			c.SetCalls(i + 1)
-			go func() { results <- l.ServeCalls(extension.CombinedMethod, stream, awaitEnd) }()
+			go func() { results <- l.ServeCalls(stream, awaitEnd) }()
 			synctest.Wait()
 		}
 		if len(results) != 1 || !isRefusal(<-results) {

@@ -7,7 +7,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/concord-kv/concord/internal/api/etcdapi"
-	"github.com/concord-kv/concord/internal/api/extension"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -33,7 +32,7 @@ func KindOf(service, method string) CallKind {
 	switch {
 	case "/"+service+"/"+method == pb.KV_Range_FullMethodName:
 		return ReadCall
-	case service == pb.KV_ServiceDesc.ServiceName, service == extension.KVStream:
+	case service == pb.KV_ServiceDesc.ServiceName:
 		return KeyCall
 	case "/"+service+"/"+method == pb.Auth_Authenticate_FullMethodName:
 		return LoginCall

@@ -18,7 +18,6 @@ var private = []string{
 	"internal/api/etcdapi.(*watchStream)",
 	"internal/api/etcdapi/kvstream.(*callContext)",
 	"internal/api/etcdapi/kvstream.(*combinedStream)",
-	"internal/api/etcdapi/kvstream.(*kvStream)",
 	"internal/api/gate.(*RequestStore)", "internal/api/gate.callWithMemory",
 	"internal/api/dnsapi.(*Server).serveConnection",
 	"internal/api/httpapi.(*Stream)",

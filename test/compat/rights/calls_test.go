@@ -12,6 +12,8 @@ import (
 	reflectionpb "google.golang.org/grpc/reflection/grpc_reflection_v1"
 	reflectionalpha "google.golang.org/grpc/reflection/grpc_reflection_v1alpha"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/concord-kv/concord/internal/api/extension"
 )
 
 // call is a request that every permitted caller can repeat: it does not change the
@@ -183,8 +185,8 @@ func wantComplete(t *testing.T, served []string) {
 	asked := map[string]bool{}
 	for _, c := range append(calls(), destructiveCalls()...) {
 		asked[c.method] = true
-		for _, stream := range streamsOf(c.method) {
-			asked[stream] = true
+		if isCombinable(c.method) {
+			asked[extension.CombinedMethod] = true
 		}
 	}
 	for _, method := range served {

@@ -226,12 +226,12 @@ func (w *world) callAll(ctx context.Context, member int, list []call, let func(*
 			c := &list[i]
 			name := strings.TrimSpace(fmt.Sprintf("%s: %s %s", who.name, c.method, c.variant))
 			all[name] = callGRPC(ctx, w.conn(member, who.certificate), c, who.token)
-			for _, stream := range streamsOf(c.method) {
+			if isCombinable(c.method) {
 				result := all[name] // etcd has no such streams, so its result of the plain call is the expected one
 				if w.Server == processes.Concord {
-					result = callOnStream(ctx, w.conn(member, who.certificate), stream, c, who.token)
+					result = callCombined(ctx, w.conn(member, who.certificate), c, who.token)
 				}
-				all[name+" on "+stream] = result
+				all[name+" combined"] = result
 			}
 			for _, path := range routes(c.method) {
 				all[name+" by "+path] = callHTTP(ctx, w.http(who.certificate), w.Endpoints()[member]+path, c, who.token)

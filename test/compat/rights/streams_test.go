@@ -4,32 +4,24 @@ import (
 	"context"
 
 	"google.golang.org/grpc"
-	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/concord-kv/concord/internal/api/extension"
 	"github.com/concord-kv/concord/test/harness/combined"
 )
 
-// streamsOf returns the methods of Concord's service KVStream that can replace a method of etcd.
-func streamsOf(method string) []string {
-	stream, ok := extension.KVStreamMethods[method]
-	if !ok {
-		return nil
-	}
-	return []string{stream, extension.CombinedMethod}
+// isCombinable reports whether Concord's method KVStream.Combined can carry a method of etcd.
+func isCombinable(method string) bool {
+	_, ok := extension.CombinedKinds[method]
+	return ok
 }
 
-// callOnStream is like callGRPC, but sends the request through a method of KVStream.
-func callOnStream(ctx context.Context, conn *grpc.ClientConn, method string, c *call, token string) string {
+// callCombined is like callGRPC, but sends the request through KVStream.Combined.
+func callCombined(ctx context.Context, conn *grpc.ClientConn, c *call, token string) string {
 	ctx, cancel := context.WithTimeout(withToken(ctx, token), patience)
 	defer cancel()
-	stream, err := conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}, method)
+	stream, err := conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}, extension.CombinedMethod)
 	if err != nil {
 		return resultOf(err)
 	}
-	if method == extension.CombinedMethod {
-		return resultOf(combined.Call(stream, c.method, c.req))
-	}
-	_ = stream.SendMsg(c.req) // RecvMsg returns the error
-	return resultOf(stream.RecvMsg(new(emptypb.Empty)))
+	return resultOf(combined.Call(stream, c.method, c.req))
 }

@@ -44,7 +44,7 @@ var kinds = []kind{
 
 	{"medium message", true, padded(250 << 10), 300, []string{"/etcdserverpb.KV/Put", "/v3lockpb.Lock/Lock"}},
 	{"large message", true, padded(30 << 20), 24, []string{"/etcdserverpb.KV/Put", "/etcdserverpb.Lease/LeaseKeepAlive"}},
-	{"compressed message", true, compressed(padded(30 << 20)), 60, []string{"/etcdserverpb.KV/Put", "/concord.KVStream/Put"}},
+	{"compressed message", true, compressed(padded(30 << 20)), 60, []string{"/etcdserverpb.KV/Put", "/concord.KVStream/Combined"}},
 	{"operations", true, text(strings.Repeat("\x12\x00", 100_000)), 90, []string{"/etcdserverpb.KV/Txn"}},
 	{"nested transactions", true, nestedTransactions, 300, []string{"/etcdserverpb.KV/Txn"}},
 	{"nested groups", true, text(strings.Repeat("\x7b", 8000) + strings.Repeat("\x7c", 8000)), 900, []string{"/etcdserverpb.Watch/Watch"}},

@@ -27,7 +27,6 @@ func (b *badClients) leaveResponsesUnread(ctx context.Context) error {
 		{"/etcdserverpb.Lease/LeaseKeepAlive", &pb.LeaseKeepAliveRequest{ID: 1}},
 		{"/etcdserverpb.Watch/Watch", progress},
 		{"/etcdserverpb.Watch/Watch", rejected},
-		{"/concord.KVStream/Range", &pb.RangeRequest{Key: []byte("none"), Serializable: true}},
 		{extension.CombinedMethod, combinedReads},
 		{"/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", &reflection.ServerReflectionRequest{
 			MessageRequest: &reflection.ServerReflectionRequest_FileContainingSymbol{FileContainingSymbol: "etcdserverpb.KV"},

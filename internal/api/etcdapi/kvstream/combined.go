@@ -80,7 +80,7 @@ type combinedCall struct {
 }
 
 func (k *kvStreams) serveCombined(srv any, handlers map[extension.ItemKind]grpc.MethodHandler, stream grpc.ServerStream) error {
-	return k.limits.ServeCalls(extension.CombinedMethod, stream, func(requests, responses grpc.ServerStream) error {
+	return k.limits.ServeCalls(stream, func(requests, responses grpc.ServerStream) error {
 		s := &combinedStream{
 			kvStreams: k, srv: srv, handlers: handlers, requests: requests, responses: responses,
 			memory: k.limits.CallMemory(stream.Context()), calls: map[uint64]*combinedCall{},

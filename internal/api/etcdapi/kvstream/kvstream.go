@@ -5,12 +5,8 @@ package kvstream
 
 import (
 	"context"
-	"errors"
-	"io"
 	"path"
-	"sync"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/encoding"
@@ -33,7 +29,7 @@ type Limits interface {
 	// sending.
 	//
 	// responses.Context() is canceled if the client stops reading.
-	ServeCalls(name string, stream grpc.ServerStream, serve func(requests, responses grpc.ServerStream) error) error
+	ServeCalls(stream grpc.ServerStream, serve func(requests, responses grpc.ServerStream) error) error
 	// Go runs f in a goroutine for which the server waits when it stops.
 	Go(f func())
 	// CallMemory returns the memory account of the client connection that carries a stream. ctx is
@@ -71,41 +67,22 @@ func Add(stopping context.Context, s grpc.ServiceRegistrar, codec encoding.Codec
 
 func (k *kvStreams) RegisterService(desc *grpc.ServiceDesc, impl any) {
 	k.next.RegisterService(desc, impl)
-	streams := grpc.ServiceDesc{ServiceName: extension.KVStream, HandlerType: desc.HandlerType, Metadata: "kvstream.proto"}
 	handlers := map[extension.ItemKind]grpc.MethodHandler{}
 	for _, m := range desc.Methods {
-		unary := "/" + desc.ServiceName + "/" + m.MethodName
-		if name, ok := extension.KVStreamMethods[unary]; ok {
-			handlers[extension.CombinedKinds[unary]] = m.Handler
-			streams.Streams = append(streams.Streams, grpc.StreamDesc{
-				StreamName: m.MethodName, ClientStreams: true, ServerStreams: true,
-				Handler: func(srv any, stream grpc.ServerStream) error { return k.serve(name, srv, m.Handler, stream) },
-			})
+		if kind, ok := extension.CombinedKinds["/"+desc.ServiceName+"/"+m.MethodName]; ok {
+			handlers[kind] = m.Handler
 		}
 	}
-	if len(streams.Streams) > 0 {
-		streams.Streams = append(streams.Streams, grpc.StreamDesc{
-			StreamName: path.Base(extension.CombinedMethod), ClientStreams: true, ServerStreams: true,
-			Handler: func(srv any, stream grpc.ServerStream) error { return k.serveCombined(srv, handlers, stream) },
-		})
-		k.next.RegisterService(&streams, impl)
+	if len(handlers) == 0 {
+		return
 	}
-}
-
-func (k *kvStreams) serve(name string, srv any, handle grpc.MethodHandler, stream grpc.ServerStream) error {
-	return k.limits.ServeCalls(name, stream, func(requests, responses grpc.ServerStream) error {
-		s := &kvStream{kvStreams: k, srv: srv, handle: handle, requests: requests, responses: responses}
-		done := make(chan error, 1)
-		k.limits.Go(func() { done <- s.answerAll() })
-		select {
-		case err := <-done:
-			return err
-		case <-responses.Context().Done():
-			return status.FromContextError(responses.Context().Err()).Err()
-		case <-k.stopping.Done():
-			return s.stop()
-		}
-	})
+	combined := grpc.StreamDesc{
+		StreamName: path.Base(extension.CombinedMethod), ClientStreams: true, ServerStreams: true,
+		Handler: func(srv any, stream grpc.ServerStream) error { return k.serveCombined(srv, handlers, stream) },
+	}
+	k.next.RegisterService(&grpc.ServiceDesc{
+		ServiceName: extension.KVStream, HandlerType: desc.HandlerType, Metadata: "kvstream.proto", Streams: []grpc.StreamDesc{combined},
+	}, impl)
 }
 
 // decode decodes a request into v. If this fails, it returns the error that gRPC itself returns for
@@ -115,69 +92,6 @@ func (k *kvStreams) decode(data mem.BufferSlice, v any) error {
 		return status.Errorf(codes.Internal, "grpc: failed to unmarshal the received message: %v", err)
 	}
 	return nil
-}
-
-// kvStream is a stream that carries one call at a time.
-type kvStream struct {
-	*kvStreams
-	srv                 any
-	handle              grpc.MethodHandler
-	requests, responses grpc.ServerStream
-
-	// The mutex busy is held while a request is executed and answered. It also guards the field
-	// "end".
-	busy sync.Mutex
-	// end is the final status of the stream. After it is set, no request is executed.
-	end error
-}
-
-func (s *kvStream) answerAll() error {
-	var request EncodedMessage
-	decode := func(v any) error {
-		// Free the encoded request after decoding, so that a large request is not in memory twice
-		// while its handler waits.
-		defer request.Free()
-		return s.decode(request.Data, v)
-	}
-	for {
-		// Receive the request before the handler starts. The latency metrics of the handler must
-		// not include the time in which the server waits for the next request.
-		if err := s.requests.RecvMsg(&request); errors.Is(err, io.EOF) {
-			return nil
-		} else if err != nil {
-			return err
-		}
-		err := s.answer(decode)
-		request.Free()
-		if err != nil {
-			return err
-		}
-	}
-}
-
-func (s *kvStream) answer(decode func(any) error) error {
-	s.busy.Lock()
-	defer s.busy.Unlock()
-	if s.end != nil {
-		return s.end
-	}
-	var response any
-	response, s.end = s.handle(s.srv, s.responses.Context(), decode, nil)
-	if s.end == nil {
-		s.end = s.responses.SendMsg(response)
-	}
-	return s.end
-}
-
-// stop waits for the running request to finish, and returns the stream's final status.
-func (s *kvStream) stop() error {
-	s.busy.Lock()
-	defer s.busy.Unlock()
-	if s.end == nil {
-		// This status tells the client that its unanswered requests were not executed.
-		s.end = rpctypes.ErrGRPCStopped
-	}
-	return s.end
 }
 
 // EncodedMessage is a received message that is decoded later. The receiver must call Free.
