@@ -2,7 +2,7 @@
 openapi: 3.1.0
 info:
   title: Concord
-  version: 0.8.0
+  version: 0.9.0
   license: {name: Apache-2.0, identifier: Apache-2.0}
   description: |
     Concord's own API for keys, leases, locks, queues, services and the cluster. Every member serves it on its
@@ -1988,7 +1988,7 @@ components:
       name: request-id
       in: query
       schema: {type: string}
-      description: Like Concord-Request-ID. A member of version 0.2.0 ignores the header, but rejects this parameter.
+      description: Like the header Concord-Request-ID.
     IdempotencyKey:
       name: Idempotency-Key
       in: header
@@ -2170,7 +2170,7 @@ components:
         revision: {type: integer, format: int64}
         hash: {type: string, description: 'The state hash at the applied index. It is equal on all members at the same index. 0 without the role root or concord:backup.'}
         version: {type: string}
-        cluster_level: {type: integer, description: The feature level that the cluster uses; 0 if the member is too old to report it.}
+        cluster_level: {type: integer, description: The feature level that the cluster uses.}
         up_ms: {type: integer, format: int64}
         disk: {$ref: '#/components/schemas/Disk'}
         memory: {$ref: '#/components/schemas/Memory'}

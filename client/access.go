@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"github.com/concord-kv/concord/internal/api/wire"
-	"github.com/concord-kv/concord/kv"
 )
 
 // OffboardRequest is the request of [Client.Offboard].
@@ -59,9 +58,6 @@ type SecretKeysChange = wire.SecretKeysChange
 // identity, and the credentials that the identity has created. After an error, repeat the call.
 func (c *Client) Offboard(ctx context.Context, r OffboardRequest) ([]OffboardingStep, error) {
 	out, err := send(ctx, c, &wire.Offboard, r)
-	if kv.CodeOf(err) == kv.NotFound { // the route is unknown; a script would take that for "nothing to do"
-		return nil, kv.Errorf(kv.Unsupported, "offboarding needs version 0.4.0 on the member; nothing was changed")
-	}
 	return out.Steps, err
 }
 

@@ -38,8 +38,6 @@ func (c *Client) ClusterPromote(ctx context.Context, member string) (kv.Member, 
 
 // ClusterDemote turns a voter into a learner, and returns it. Pass the member's name or hexadecimal
 // ID. The learner is not promoted automatically; use [Client.ClusterPromote].
-//
-// The cluster must have enabled feature level 3.
 func (c *Client) ClusterDemote(ctx context.Context, member string) (kv.Member, error) {
 	return changedMember(send(ctx, c, &wire.DemoteMember, wire.MemberRef{Member: member}))
 }
@@ -81,11 +79,9 @@ type AutopilotChange struct {
 	Enabled   *bool
 	Voters    *int
 	DeadAfter *time.Duration
-	// RemoveAfter is how long a learner must be unreachable before the leader removes it. It needs
-	// feature level 3 or higher; see [Client.RaiseLevel].
+	// RemoveAfter is how long a learner must be unreachable before the leader removes it.
 	RemoveAfter *time.Duration
-	// LeaderZone is the zone in which the leader should run; "" removes the preference. It needs
-	// feature level 3 or higher.
+	// LeaderZone is the zone in which the leader should run; "" removes the preference.
 	LeaderZone *string
 }
 
@@ -95,14 +91,6 @@ func (c *Client) ChangeAutopilot(ctx context.Context, change AutopilotChange) (k
 		Enabled: change.Enabled, Voters: change.Voters, DeadAfterMillis: wire.OptionalMillis(change.DeadAfter),
 		RemoveAfterMillis: wire.OptionalMillis(change.RemoveAfter), LeaderZone: change.LeaderZone,
 	})
-	// Older Concord versions silently ignore RemoveAfter and LeaderZone. Detect such a member: its
-	// response lacks RemoveAfterMillis.
-	setsLeaderZone := change.LeaderZone != nil && *change.LeaderZone != ""
-	needsLevel3 := change.RemoveAfter != nil || setsLeaderZone
-	ignored := needsLevel3 && a.RemoveAfterMillis == 0
-	if err == nil && ignored {
-		err = kv.Errorf(kv.FailedPrecondition, "the member has ignored the leader zone and the time for removals: %w", kv.ErrLevelTooLow)
-	}
 	return wire.ToAutopilot(&a), err
 }
 

@@ -35,25 +35,17 @@ type BackupMember = wire.BackupMember
 // BackupSchedule returns the stored backup schedule. For each member, the result also reports
 // whether that member can use the storage location of the backups.
 func (c *Client) BackupSchedule(ctx context.Context) (BackupSchedule, error) {
-	return withScheduleSupport(send(ctx, c, &wire.GetBackupSchedule, wire.None{}))
+	return send(ctx, c, &wire.GetBackupSchedule, wire.None{})
 }
 
 // ChangeBackupSchedule stores a backup schedule, and needs the role root. One member first tests
 // the storage location of the backups, which can take 20 seconds. The other members test it too,
 // but the result can show their tests as pending.
 func (c *Client) ChangeBackupSchedule(ctx context.Context, change kv.BackupScheduleChange) (BackupSchedule, error) {
-	return withScheduleSupport(send(ctx, c, &wire.ChangeBackupSchedule, wire.FromBackupChange(&change)))
+	return send(ctx, c, &wire.ChangeBackupSchedule, wire.FromBackupChange(&change))
 }
 
 // RemoveBackupSchedule removes the stored schedule, but no backups. It needs the role root.
 func (c *Client) RemoveBackupSchedule(ctx context.Context) (BackupSchedule, error) {
-	return withScheduleSupport(send(ctx, c, &wire.RemoveBackupSchedule, wire.None{}))
-}
-
-func withScheduleSupport(s BackupSchedule, err error) (BackupSchedule, error) {
-	if kv.CodeOf(err) == kv.NotFound { // the route does not exist
-		err = kv.WithNextStep(kv.Errorf(kv.Unsupported, "this member runs a version of Concord without a stored backup schedule"),
-			"upgrade all members, and then raise the feature level")
-	}
-	return s, err
+	return send(ctx, c, &wire.RemoveBackupSchedule, wire.None{})
 }

@@ -111,9 +111,9 @@ func callEach[R any](ctx context.Context, c *Client, again retryPolicy, try func
 				}
 				continue
 			}
-			// A member reports a full disk like this if it runs 0.6.0, or does not know that the
-			// others have room. So the client tries each other endpoint once. It does not do this
-			// at the memory limit, because all members hold the same data in memory.
+			// A member reports a full disk like this if it does not know that the others have
+			// room. So the client tries each other endpoint once. It does not do this at the
+			// memory limit, because all members hold the same data in memory.
 			diskFull := errors.Is(err, kv.ErrNoSpace) && !errors.Is(err, kv.ErrNoMemory)
 			if diskFull && rounds == 0 {
 				continue

@@ -207,7 +207,7 @@ func (c *Config) tls() *tls.Config {
 //     [Client.AddMember], [Client.PromoteMember], [Client.UpdateMember], [Client.RemoveMember],
 //     [Client.MoveLeader].
 //   - Autopilot: [Client.Autopilot], [Client.ChangeAutopilot].
-//   - Feature level: [Client.Level], [Client.MemberLevel], [Client.RaiseLevel].
+//   - Feature level: [Client.Level], [Client.RaiseLevel].
 //   - Backups: [Client.Backup], [Client.BackupSchedule], [Client.ChangeBackupSchedule],
 //     [Client.RemoveBackupSchedule].
 type Client struct {
@@ -229,8 +229,6 @@ type Client struct {
 	lastRenewal atomic.Pointer[renewal]
 	// reportTimedOut is true if the last report got no response, which has cost its connection.
 	reportTimedOut atomic.Bool
-	// acceptsExpires is true if the last response has said that all members accept [kv.Op.Expires].
-	acceptsExpires atomic.Bool
 
 	// listMu guards refreshed. It must also be held to replace the endpoint list, [Client.all].
 	listMu    sync.Mutex

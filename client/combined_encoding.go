@@ -63,8 +63,7 @@ func appendBool(b []byte, number protowire.Number, value bool) []byte {
 // RangeResponse.kvs and PutResponse.prev_kv have the same protobuf field number.
 type keysResponse struct {
 	kv.RangeResult
-	cluster        uint64
-	acceptsExpires bool
+	cluster uint64
 }
 
 // decode decodes the protobuf message b into r, and returns false if b is malformed. It copies the
@@ -109,8 +108,6 @@ func (r *keysResponse) decodeHeader(b []byte) bool {
 			r.Revision = kv.Revision(f.Integer)
 		case extension.IntegerField + 1001:
 			r.Time = kv.Time(f.Integer)
-		case extension.IntegerField + 1002:
-			r.acceptsExpires = f.Integer != 0
 		}
 	}
 	return true

@@ -69,7 +69,7 @@ func FuzzKeysResponse(f *testing.F) {
 		err := proto.Unmarshal(data, &m)
 		var c Client
 		result := toRange(&kv.Range{KeysOnly: keysOnly}, &m, c.header(m.Header))
-		want := keysResponse{result, m.Header.GetClusterId(), c.acceptsExpires.Load()}
+		want := keysResponse{result, m.Header.GetClusterId()}
 		if err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%x is decoded as %+v, want %+v (error %v)", data, got, want, err)
 		}

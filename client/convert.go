@@ -111,25 +111,21 @@ func fromCompare(c *kv.Compare) *pb.Compare {
 // header converts the header of a response. It also detects whether the server is Concord.
 func (c *Client) header(p *pb.ResponseHeader) kv.Header {
 	h := kv.Header{Revision: kv.Revision(p.GetRevision())}
-	kind, acceptsExpires := etcdServer, false
+	kind := etcdServer
 	if p != nil {
 		x, _ := extension.Get[extension.ResponseHeader](p)
 		if x != nil && x.TimeMs != nil {
 			h.Time = kv.Time(*x.TimeMs)
 			kind = concordServer
 		}
-		acceptsExpires = x.GetAcceptsExpires()
 	}
-	c.observeServer(kind, p.GetClusterId(), acceptsExpires)
+	c.observeServer(kind, p.GetClusterId())
 	return h
 }
 
 // observeServer records what a response reveals about its server: whether it is Concord or etcd,
-// its cluster ID, and whether all members accept [kv.Op.Expires].
-func (c *Client) observeServer(kind serverKind, cluster uint64, acceptsExpires bool) {
-	if c.acceptsExpires.Load() != acceptsExpires { // before the kind, after which a put can be sent
-		c.acceptsExpires.Store(acceptsExpires)
-	}
+// and its cluster ID.
+func (c *Client) observeServer(kind serverKind, cluster uint64) {
 	if c.server.Load() != int32(kind) {
 		c.server.Store(int32(kind))
 	}

@@ -35,7 +35,7 @@ func (c *Client) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (kv.Diagno
 	measured, clocks := clockdiff.Measure(ctx)
 	d, err := sendTo(measured, c, &wire.GetDiagnosis, "", query, wire.None{})
 	if err != nil {
-		return d, sinceVersion(err, "0.4.0")
+		return d, err
 	}
 	d.Findings = released.Read(d.Findings)
 	own := clockFindings(clocks)

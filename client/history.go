@@ -20,8 +20,7 @@ import (
 var _ kv.History = (*Client)(nil)
 
 // Records implements [kv.History]. q.Revisions can contain only about 1,000 revisions, because they
-// are sent in the URL. A member of version 0.2.0 ignores q.HideRoutine, and rejects
-// q.OnlyDeletions.
+// are sent in the URL.
 func (c *Client) Records(ctx context.Context, q kv.HistoryQuery) (kv.HistoryPage, error) {
 	revisions := make([]string, len(q.Revisions))
 	for i, rev := range q.Revisions {
@@ -43,11 +42,7 @@ func (c *Client) Records(ctx context.Context, q kv.HistoryQuery) (kv.HistoryPage
 	if q.HideRoutine {
 		query.Set("hide-routine", "true")
 	}
-	page, err := sendHistory(ctx, c, endpoint, query, wire.None{})
-	if q.HideRoutine && kv.CodeOf(err) == kv.InvalidArgument { // an older member rejects the parameter
-		q.HideRoutine = false
-		return c.Records(ctx, q)
-	}
+	page, err := sendTo(ctx, c, endpoint, "", query, wire.None{})
 	return wire.ToHistoryPage(&page), err
 }
 
@@ -73,7 +68,7 @@ func (c *Client) RangeAt(ctx context.Context, r kv.PastRange) (kv.PastRangeResul
 	if len(r.Key) == 0 {
 		return kv.PastRangeResult{}, kv.ErrEmptyKey
 	}
-	page, err := sendHistory(ctx, c, &wire.GetHistoryState, queryOf(map[string]string{
+	page, err := sendTo(ctx, c, &wire.GetHistoryState, "", queryOf(map[string]string{
 		"key": string(r.Key), "end": string(r.End), "rev": decimal(r.Revision), "limit": decimal(r.Limit),
 		"keys-only": strconv.FormatBool(r.KeysOnly), "consistency": r.Level.String(),
 	}), wire.None{})
@@ -87,7 +82,7 @@ func (c *Client) RangeAt(ctx context.Context, r kv.PastRange) (kv.PastRangeResul
 // the clocks of this machine and of the member differ by more than a minute.
 func (c *Client) RevisionAtTime(ctx context.Context, t time.Time) (kv.Revision, error) {
 	ctx, clocks := clockdiff.Measure(ctx)
-	res, err := sendHistory(ctx, c, &wire.GetHistoryRevision, url.Values{"at": {t.UTC().Format(time.RFC3339Nano)}}, wire.None{})
+	res, err := sendTo(ctx, c, &wire.GetHistoryRevision, "", url.Values{"at": {t.UTC().Format(time.RFC3339Nano)}}, wire.None{})
 	// After these errors, callers estimate the revision from the age of t, which needs a clock too.
 	isUnrecorded := errors.Is(err, kv.ErrHistoryDisabled) || errors.Is(err, kv.ErrHistoryGap)
 	dependsOnClocks := err == nil || isUnrecorded
@@ -101,36 +96,25 @@ func (c *Client) RevisionAtTime(ctx context.Context, t time.Time) (kv.Revision, 
 // HistoryStatus implements [kv.History]. The result describes the journal of the first member that
 // responds.
 func (c *Client) HistoryStatus(ctx context.Context) (kv.HistoryStatus, error) {
-	status, err := sendHistory(ctx, c, &wire.GetHistoryStatus, nil, wire.None{})
+	status, err := send(ctx, c, &wire.GetHistoryStatus, wire.None{})
 	return wire.ToHistoryStatus(&status), err
 }
 
 func (c *Client) ChangeHistory(ctx context.Context, change kv.HistoryChange) error {
-	_, err := sendHistory(ctx, c, &wire.ChangeHistory, nil, wire.FromHistoryChange(&change))
+	_, err := send(ctx, c, &wire.ChangeHistory, wire.FromHistoryChange(&change))
 	return err
 }
 
 func (c *Client) Purge(ctx context.Context, key, end []byte) (kv.PurgeResult, error) {
-	purged, err := sendHistory(ctx, c, &wire.Purge, nil, wire.SelectKeys(key, end))
+	purged, err := send(ctx, c, &wire.Purge, wire.SelectKeys(key, end))
 	return wire.ToPurged(&purged), err
 }
 
 // RequestLimits returns the limits that a member applies to requests. It asks the first endpoint
 // that responds.
 func (c *Client) RequestLimits(ctx context.Context) (kv.Limits, error) {
-	limits, err := sendHistory(ctx, c, &wire.GetLimits, nil, wire.None{})
+	limits, err := send(ctx, c, &wire.GetLimits, wire.None{})
 	return kv.Limits(limits), err
-}
-
-// sendHistory is like sendTo for the HTTP routes of the history. If the member is too old to have
-// the route, the error has the code [kv.Unsupported].
-func sendHistory[Q, A any](ctx context.Context, c *Client, e *wire.Endpoint[Q, A], query url.Values, request Q) (A, error) {
-	response, err := sendTo(ctx, c, e, "", query, request)
-	if kv.CodeOf(err) == kv.NotFound && !errors.Is(err, kv.ErrKeyNotFound) { // the route does not exist
-		err = kv.WithNextStep(kv.Errorf(kv.Unsupported, "this member runs a version of Concord without a history"),
-			"upgrade all members, and then enable the history")
-	}
-	return response, err
 }
 
 // queryOf returns a query with the parameters that are not empty.

@@ -306,7 +306,7 @@ func decodeHTTPError(address string, text []byte, status int) error {
 func notConcord(address string, status int) error {
 	err := kv.Errorf(kv.Unsupported, "%s responded with %d %s, which is not a response of a Concord member",
 		address, status, http.StatusText(status))
-	return kv.WithNextStep(err, "check --endpoints; etcd and older versions of Concord do not have this function")
+	return kv.WithNextStep(err, "check --endpoints; etcd does not have this function")
 }
 
 func responseTooLarge(address, method, path string) error {
@@ -315,13 +315,4 @@ func responseTooLarge(address, method, path string) error {
 		err = kv.Errorf(err.Code, "%v; %w", err, kv.ErrUnavailable)
 	}
 	return kv.WithNextStep(err, "request less data at a time")
-}
-
-// sinceVersion turns a [kv.NotFound] error into "this member is too old". Pass the Concord version
-// that introduced the HTTP route. Do not use it for routes that can return kv.NotFound themselves.
-func sinceVersion(err error, version string) error {
-	if err != nil && kv.CodeOf(err) == kv.NotFound {
-		return kv.WithNextStep(kv.Errorf(kv.Unsupported, "this member runs a version of Concord before %s", version), "upgrade the members")
-	}
-	return err
 }

@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
 	"net/url"
 
 	"github.com/concord-kv/concord/internal/api/wire"
@@ -135,14 +134,12 @@ type ExternalLogin = wire.ExternalLogin
 // Issuers returns the trusted OpenID Connect issuers and their rules. The methods that change
 // issuers or rules return the same list, after the change.
 func (c *Client) Issuers(ctx context.Context) (Issuers, error) {
-	all, err := send(ctx, c, &wire.ListIssuers, wire.None{})
-	return all, sinceVersion(err, "0.4.0")
+	return send(ctx, c, &wire.ListIssuers, wire.None{})
 }
 
 // SetIssuer adds or replaces a trusted OpenID Connect issuer. The caller needs the role root.
 func (c *Client) SetIssuer(ctx context.Context, name string, s IssuerSettings) (Issuers, error) {
-	all, err := sendTo(ctx, c, &wire.SetIssuer, name, nil, s)
-	return all, sinceVersion(err, "0.4.0")
+	return sendTo(ctx, c, &wire.SetIssuer, name, nil, s)
 }
 
 // DeleteIssuer deletes a trusted OpenID Connect issuer and its login rules, and revokes all logins
@@ -171,8 +168,7 @@ func (c *Client) IssuerLogins(ctx context.Context, who string) (IssuerLogins, er
 	if who != "" {
 		query.Set("who", who)
 	}
-	all, err := sendTo(ctx, c, &wire.ListIssuerLogins, "", query, wire.None{})
-	return all, sinceVersion(err, "0.5.0")
+	return sendTo(ctx, c, &wire.ListIssuerLogins, "", query, wire.None{})
 }
 
 // EndIssuerLogin revokes a login that was made through an OpenID Connect issuer. idOrToken is the
@@ -183,17 +179,12 @@ func (c *Client) EndIssuerLogin(ctx context.Context, idOrToken string) (IssuerLo
 	if id, isToken := trust.LoginID(idOrToken); isToken {
 		idOrToken = id.String()
 	}
-	login, err := sendTo(ctx, c, &wire.EndIssuerLogin, idOrToken, nil, wire.None{})
-	if errors.Is(err, kv.ErrTokenNotFound) {
-		return login, err
-	}
-	return login, sinceVersion(err, "0.5.0")
+	return sendTo(ctx, c, &wire.EndIssuerLogin, idOrToken, nil, wire.None{})
 }
 
 // CanJWT explains whether a JWT can log in, and whether it would have a permission.
 func (c *Client) CanJWT(ctx context.Context, jwt string, p kv.Permission) (JWTResult, error) {
-	result, err := send(ctx, c, &wire.CheckJWT, wire.JWTQuestion{JWT: jwt, Permission: wire.FromPermission(p)})
-	return result, sinceVersion(err, "0.4.0")
+	return send(ctx, c, &wire.CheckJWT, wire.JWTQuestion{JWT: jwt, Permission: wire.FromPermission(p)})
 }
 
 // BrowserLogin logs a person in at an OpenID Connect issuer, and returns the token. issuer can be
@@ -207,7 +198,7 @@ func (c *Client) BrowserLogin(
 ) (ExternalLogin, error) {
 	started, err := send(ctx, c, &wire.StartBrowserLogin, wire.BrowserLoginStart{Issuer: issuer, RedirectURI: redirectURI})
 	if err != nil {
-		return ExternalLogin{}, sinceVersion(err, "0.4.0")
+		return ExternalLogin{}, err
 	}
 	query, err := visit(started.URL, started.State)
 	if err != nil {

@@ -111,7 +111,7 @@ func (e *endpoint) postJWT(ctx context.Context, request wire.JWTLogin) (login wi
 	if err == nil {
 		err = json.Unmarshal(response, &login)
 	}
-	return login, sinceVersion(err, "0.4.0")
+	return login, err
 }
 
 // renewLogin keeps the login token from expiring until the client is closed. The token itself does

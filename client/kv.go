@@ -12,7 +12,6 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/extension"
 	"github.com/concord-kv/concord/internal/api/wire"
-	"github.com/concord-kv/concord/internal/keys/clusterclock"
 	"github.com/concord-kv/concord/internal/keys/keymirror"
 	"github.com/concord-kv/concord/internal/keys/pager"
 	"github.com/concord-kv/concord/kv"
@@ -61,7 +60,7 @@ func (c *Client) combineKeys(
 ) (resp keysResponse, err error) {
 	err = conn.combine(ctx, kind, encode, func(b []byte) bool { return resp.decode(b, keysOnly) }, opts)
 	if err == nil {
-		c.observeServer(concordServer, resp.cluster, resp.acceptsExpires)
+		c.observeServer(concordServer, resp.cluster)
 	}
 	return resp, err
 }
@@ -75,9 +74,6 @@ func (c *Client) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	if hasTTL(&t) {
 		if err := c.requireConcord(ctx, "a TTL on a key"); err != nil {
 			return kv.TxnResult{}, err
-		}
-		if !c.acceptsExpires.Load() { // an older member would ignore the field
-			clusterclock.RemoveExpires(&t, 0)
 		}
 	}
 	again := retryOnConcord

@@ -32,19 +32,19 @@ func (c *Client) ReportReader(ctx context.Context, r kv.ConfigReader) error {
 	if err == nil {
 		c.members.observeHTTP()
 	}
-	return sinceVersion(err, "0.4.0")
+	return err
 }
 
 // RemoveReader removes the registration of a program as a reader of configuration keys, which
 // [Client.ReportReader] has stored. See [kv.ReaderRegistry].
 func (c *Client) RemoveReader(ctx context.Context, id string) error {
 	_, err := sendTo(ctx, c, &wire.RemoveReader, "", url.Values{"id": {id}}, wire.None{})
-	return sinceVersion(err, "0.4.0")
+	return err
 }
 
 // Readers returns the programs that have reported that they read keys with the prefix. See
 // [kv.ReaderRegistry].
 func (c *Client) Readers(ctx context.Context, prefix string) ([]kv.ConfigReader, error) {
 	res, err := sendTo(ctx, c, &wire.GetReaders, "", queryOf(map[string]string{"prefix": prefix}), wire.None{})
-	return res.Readers, sinceVersion(err, "0.4.0")
+	return res.Readers, err
 }

@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
 	"unicode/utf8"
 
 	"github.com/concord-kv/concord/internal/api/wire"
@@ -21,13 +20,7 @@ var errNotText = kv.Errorf(kv.InvalidArgument, "quotas and schemas must consist 
 // sendRule calls the HTTP route e, which manages quotas or schemas. prefix is the key prefix of the
 // quota or schema. It is sent as a query parameter, and can be empty.
 func sendRule[Q, A any](ctx context.Context, c *Client, e *wire.Endpoint[Q, A], prefix string, request Q) (A, error) {
-	response, err := sendTo(ctx, c, e, "", queryOf(map[string]string{"prefix": prefix}), request)
-	ruleNotFound := errors.Is(err, kv.ErrQuotaNotFound) || errors.Is(err, kv.ErrSchemaNotFound)
-	if kv.CodeOf(err) == kv.NotFound && !ruleNotFound { // the route does not exist
-		err = kv.WithNextStep(kv.Errorf(kv.Unsupported, "this member runs a version of Concord without quotas and schemas"),
-			"upgrade all members, and then raise the feature level")
-	}
-	return response, err
+	return sendTo(ctx, c, e, "", queryOf(map[string]string{"prefix": prefix}), request)
 }
 
 // Quotas returns the quotas of key prefixes, each with its current usage. See [kv.QuotaAdmin].

@@ -115,8 +115,7 @@ type MemberInfo = wire.Member
 //   - Hash string: The state hash at the applied index. It is equal on all members at the same
 //     index. 0 without the role root or concord:backup.
 //   - Version string
-//   - ClusterLevel uint32: The feature level that the cluster uses; 0 if the member is too old to
-//     report it.
+//   - ClusterLevel uint32: The feature level that the cluster uses.
 //   - Up int64: In milliseconds.
 //   - Disk MemberDisk
 //   - Memory MemberMemory
@@ -221,21 +220,4 @@ func (c *Client) ClusterStatus(ctx context.Context) (ClusterStatus, error) {
 	cluster, _ := strconv.ParseUint(status.Cluster, 16, 64) // 0 after an error
 	c.members.observe(cluster)
 	return status, err
-}
-
-// MemberLevel returns the highest feature level that every member supports; see [kv.Member.Level].
-// It ignores members that have not started yet.
-func (c *Client) MemberLevel(ctx context.Context) (uint32, error) {
-	status, err := c.ClusterStatus(ctx)
-	lowest := uint32(0)
-	for _, m := range status.Members {
-		if m.Name == "" { // the member has not started yet
-			continue
-		}
-		level := max(m.FeatureLevel, 1)
-		if lowest == 0 || level < lowest {
-			lowest = level
-		}
-	}
-	return lowest, err
 }

@@ -16,7 +16,7 @@ func (f *watch) readDigest(ctx context.Context, r digest.Request) (digest.Page, 
 	if serverKind(f.client.server.Load()) == etcdServer {
 		return digest.Page{}, kv.ErrUnsupported
 	}
-	// With CountOnly, a member that does not know the field digest sends no keys either.
+	// With CountOnly, etcd, which ignores the field digest, sends no keys either.
 	keys := kv.Range{Key: f.req.Key, End: f.req.End, Revision: r.Revision, Level: r.Level, CountOnly: true}
 	if r.After != nil {
 		keys.Key = slices.Concat(r.After, []byte{0})

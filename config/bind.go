@@ -52,10 +52,10 @@ type Binding[T any] struct {
 // binding keeps its value, reports the error in [Binding.Err] and in the log, and tries again at
 // least every ten seconds.
 //
-// A field returns to its default when its key is deleted or expires. Since version 0.6.0, this
-// includes the last key of the prefix. The last valid value remains if a value is invalid, if the
-// prefix loses several keys at once and is then empty, or if the cluster is new and empty. Bind
-// then logs a warning to [log/slog.Default]. It also warns if no key matches a field.
+// A field returns to its default when its key is deleted or expires. This includes the last key of
+// the prefix. The last valid value remains if a value is invalid, if the prefix loses several keys
+// at once and is then empty, or if the cluster is new and empty. Bind then logs a warning to
+// [log/slog.Default]. It also warns if no key matches a field.
 //
 // defaults contains the values of fields without a key. The key of a field is prefix, followed by
 // the name in the tag json, or by the name of the field in lower case. A nested struct or map, or a

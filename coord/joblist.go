@@ -46,7 +46,6 @@ type JobInfo struct {
 	Since time.Time
 	// Worker names the host and the process of a running job. It is empty in these cases:
 	//   - The worker uses the HTTP API.
-	//   - The worker uses an older version of this package.
 	//   - The queue's storage quota was used up when the worker took the job.
 	Worker string
 	// Delay is the remaining delay of a delayed job.

@@ -9,9 +9,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// failureTTL is the TTL of the key that stores why a job last failed. Workers of older Concord
-// versions never delete this key, so it must expire. The remaining TTL is also used to compute when
-// the job failed.
+// failureTTL is the TTL of the key that stores why a job last failed. The remaining TTL shows
+// when the job failed, so stored keys and programs of 0.8.0 depend on this value.
 const failureTTL = 7 * 24 * time.Hour
 
 // crashReason is the failure reason shown if a worker took a job but never reported a result.

@@ -64,7 +64,7 @@ func (r record) encode(p *process) []byte {
 }
 
 // claimRecord describes the worker that runs a job. It is the JSON value of the job's lock key.
-// Older workers leave that value empty, and so do workers that hit a storage quota.
+// Workers that hit a storage quota leave that value empty.
 type claimRecord struct {
 	Started time.Time `json:"started"`
 	Host    string    `json:"host,omitempty"`

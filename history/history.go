@@ -80,8 +80,8 @@ func modRevision(k *kv.KeyValue) kv.Revision {
 	return k.ModRevision
 }
 
-// sameExpiry is the tolerance for comparing expiry times. Below feature level 5, a restored key
-// cannot get its exact old expiry time.
+// sameExpiry is the tolerance for comparing expiry times. The stored history can contain keys that
+// were restored below feature level 5, and so did not get their exact old expiry time.
 const sameExpiry = 2 * time.Second
 
 // equal reports whether two states of a key have the same value, the same lease and about the same

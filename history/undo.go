@@ -168,8 +168,8 @@ func PlanUndo(ctx context.Context, s Store, r UndoRequest) (*Plan, error) {
 		return nil, err
 	}
 	status, err := s.HistoryStatus(ctx)
-	// Older Concord servers have no history on disk, and return kv.Unsupported. An undo to a
-	// specific revision (r.To) can still work, because the server may have that revision in memory.
+	// etcd has no history, and the error is kv.Unsupported. An undo to a specific revision (r.To)
+	// can still work, because the server may not have compacted that revision.
 	if err != nil && (r.To == 0 || kv.CodeOf(err) != kv.Unsupported) {
 		return nil, err
 	}

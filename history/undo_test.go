@@ -285,23 +285,23 @@ func TestStoppedUndoReportsAllWrites(t *testing.T) {
 	}
 }
 
-// oldMember is a client of a member without the routes of the history.
-type oldMember struct{ *client.Client }
+// withoutHistory is a client of a server that, like etcd, lacks the routes of the history.
+type withoutHistory struct{ *client.Client }
 
-func (oldMember) HistoryStatus(context.Context) (kv.HistoryStatus, error) {
+func (withoutHistory) HistoryStatus(context.Context) (kv.HistoryStatus, error) {
 	return kv.HistoryStatus{}, kv.ErrUnsupported
 }
 
-func (oldMember) RequestLimits(context.Context) (kv.Limits, error) {
+func (withoutHistory) RequestLimits(context.Context) (kv.Limits, error) {
 	return kv.Limits{}, kv.ErrUnsupported
 }
 
-func TestUndoFromMemoryOfOldMember(t *testing.T) {
+func TestUndoWithoutTheRoutesOfTheHistory(t *testing.T) {
 	t.Parallel()
 	f := startWithout(t)
 	old := f.write("p/a=1")
 	f.write("-p/")
-	p, err := history.PlanUndo(f.ctx, oldMember{f.Client}, prefixTo("p/", old))
+	p, err := history.PlanUndo(f.ctx, withoutHistory{f.Client}, prefixTo("p/", old))
 	f.check(err)
 	_, err = p.Commit(f.ctx)
 	f.check(err)

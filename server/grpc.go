@@ -98,7 +98,7 @@ func (s *Server) setUpGRPC() {
 	// The services Lock and Election are not in protobuf's global registry; lockpb describes them.
 	options := reflection.ServerOptions{Services: s.grpc, DescriptorResolver: lockpb.New()}
 	reflectionv1.RegisterServerReflectionServer(all, reflection.NewServerV1(options))
-	reflectionv1alpha.RegisterServerReflectionServer(all, reflection.NewServer(options)) //nolint:staticcheck // for old clients
+	reflectionv1alpha.RegisterServerReflectionServer(all, reflection.NewServer(options)) //nolint:staticcheck // etcd's clients use it
 	s.services = s.grpc.GetServiceInfo()
 	s.health.AddServices(s.services)
 }

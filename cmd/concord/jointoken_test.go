@@ -217,21 +217,21 @@ func TestJoinAddresses(t *testing.T) {
 	s.check(err)
 	closed := loopback.For(t)
 	foreign, received := s.mock(filepath.Join(s.dir, "foreign"), http.NotFound)
-	older, asked := s.mock(filepath.Join(s.home, "keys"), func(w http.ResponseWriter, _ *http.Request) {
-		http.Error(w, `{"code":"not_found","message":"unknown path /v1/cluster/join"}`, http.StatusNotFound)
+	refusing, asked := s.mock(filepath.Join(s.home, "keys"), func(w http.ResponseWriter, _ *http.Request) {
+		http.Error(w, `{"code":"failed_precondition","message":"cannot read its keys","next":"read the log"}`, http.StatusConflict)
 	})
 	silent, _ := s.mock(filepath.Join(s.home, "keys"), func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })
 	at := func(addrs ...string) *invitation.Token {
 		return s.token(1, kv.RootName, func(t *invitation.Token) { t.Endpoints = addrs })
 	}
-	if err := s.join(at(closed, foreign, older, s.clients)); err != nil || asked.Load() != 1 {
-		t.Errorf("the last address is a member: %v, after %d requests to the older member", err, asked.Load())
+	if err := s.join(at(closed, foreign, refusing, s.clients)); err != nil || asked.Load() != 1 {
+		t.Errorf("the last address is a member: %v, after %d requests to the refusing member", err, asked.Load())
 	}
 	s.rejects("foreign chain", s.join(at(foreign)), "not used.*no certificate of the expected authority.*invite")
 	if received.Load() != 0 {
 		t.Errorf("a server with a foreign chain has received %d requests", received.Load())
 	}
-	s.rejects("older member", s.join(at(older)), "older version.*upgrade")
+	s.rejects("refusing member", s.join(at(refusing)), "not used.*cannot read its keys.*read the log")
 	s.rejects("closed client port", s.join(at(closed)), "not used.*"+closed+".*refused.*TCP ports")
 	s.rejects("lost response", s.join(at(silent, s.clients)), "no keys have arrived.*cluster invite")
 	s.machine("n2").failToJoin(5, "peer port.*not used.*"+closed+".*firewall",

@@ -115,8 +115,6 @@ func send(ctx context.Context, addr string, pin certs.Pin, request *wire.JoinReq
 				"run 'concord cluster invite' on a member for a new token")
 	case cause != nil:
 		err = kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "%w", *cause), "compare the output of 'date -u' on both machines")
-	case kv.CodeOf(err) == kv.NotFound || kv.CodeOf(err) == kv.Unsupported:
-		err = kv.WithNextStep(kv.Errorf(kv.Unsupported, "the member has an older version"), "upgrade the members")
 	}
 	return response, err
 }

@@ -56,7 +56,7 @@ components:
       name: request-id
       in: query
       schema: {type: string}
-      description: Like Concord-Request-ID. A member of version 0.2.0 ignores the header, but rejects this parameter.
+      description: Like the header Concord-Request-ID.
     IdempotencyKey:
       name: Idempotency-Key
       in: header

@@ -17,7 +17,6 @@ import (
 	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/internal/api/grpcwrap"
 	"github.com/concord-kv/concord/internal/api/wire"
-	"github.com/concord-kv/concord/internal/keys/clusterclock"
 	"github.com/concord-kv/concord/internal/keys/filter"
 	"github.com/concord-kv/concord/internal/sys/panics"
 	"github.com/concord-kv/concord/internal/sys/workqueue"
@@ -152,7 +151,8 @@ func (a *API) fillHeader(p *pb.ResponseHeader, h kv.Header, wanted bool) {
 	p.ClusterId, p.MemberId, p.RaftTerm = uint64(cluster), uint64(member), uint64(term)
 	p.Revision = int64(h.Revision)
 	if wanted {
-		extension.Set(p, &extension.ResponseHeader{TimeMs: new(uint64(h.Time)), AcceptsExpires: clusterclock.Accepted(&a.caps)})
+		// Clients of 0.8.0 send expiry times only after a response with AcceptsExpires.
+		extension.Set(p, &extension.ResponseHeader{TimeMs: new(uint64(h.Time)), AcceptsExpires: true})
 	}
 }
 

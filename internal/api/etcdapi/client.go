@@ -106,8 +106,8 @@ func OriginOf(ctx context.Context) gate.Origin {
 	return from
 }
 
-// mayBeOwnClient reports whether a call has the headers of Concord's client. Its releases send no
-// header of their own: they use gRPC for Go, without the header that etcd's Go client adds.
+// mayBeOwnClient reports whether a call has the headers of Concord's client. That client sends no
+// header of its own: it uses gRPC for Go, without the header that etcd's Go client adds.
 func mayBeOwnClient(ctx context.Context) bool {
 	if len(metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataClientAPIVersionKey)) > 0 {
 		return false

@@ -42,7 +42,7 @@ const (
 )
 
 // policyByHeaders returns p, or noWait if the caller may be Concord's client. It is for the calls
-// that released clients send without the field wanted.
+// that this client, also that of 0.8.0, sends without the field wanted.
 func policyByHeaders(ctx context.Context, p waitPolicy) waitPolicy {
 	if mayBeOwnClient(ctx) {
 		return noWait

@@ -19,8 +19,8 @@ type waitingStore struct {
 	policy waitPolicy
 }
 
-// storeFor returns the store for a request. Concord's clients of all releases set the field wanted
-// in each request for keys and leases.
+// storeFor returns the store for a request. Concord's clients set the field wanted in each request
+// for keys and leases.
 func (a *API) storeFor(wanted bool) waitingStore {
 	if wanted {
 		return a.store.atOnce()

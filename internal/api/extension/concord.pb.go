@@ -232,8 +232,7 @@ type WriteRequest struct {
 	// expire. For leases it replaces TTL, and etcd's minimum does not apply.
 	TtlMs *uint64 `protobuf:"varint,1001,opt,name=ttl_ms,json=ttlMs,proto3,oneof" json:"ttl_ms,omitempty"`
 	// expires_ms is the time at which the key of a put expires. The put also
-	// needs ttl_ms, which applies below feature level 5. Send the field only
-	// after a response with accepts_expires.
+	// needs ttl_ms, which a cluster of 0.8.0 uses below feature level 5.
 	ExpiresMs uint64 `protobuf:"varint,1002,opt,name=expires_ms,json=expiresMs,proto3" json:"expires_ms,omitempty"`
 	// client and sequence identify the request, so that a repeated request is
 	// executed only once. client has 16 random bytes.
@@ -366,7 +365,8 @@ type ResponseHeader struct {
 	// time_ms is the cluster time of the state in the response. It is always
 	// present, so that clients recognize a Concord server.
 	TimeMs *uint64 `protobuf:"varint,1001,opt,name=time_ms,json=timeMs,proto3,oneof" json:"time_ms,omitempty"`
-	// accepts_expires is true if all members know the field expires_ms of a put.
+	// accepts_expires is always true. Without it, clients of 0.8.0 do not send
+	// the field expires_ms of a put.
 	AcceptsExpires bool `protobuf:"varint,1002,opt,name=accepts_expires,json=acceptsExpires,proto3" json:"accepts_expires,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache

@@ -14,8 +14,7 @@ import (
 // ID.
 type Position struct {
 	Revision kv.Revision
-	// Cluster is 0 if the client has sent an event ID without a cluster ID. Concord 0.2.0 used such
-	// event IDs.
+	// Cluster is 0 if the client has sent only a revision.
 	Cluster kv.ClusterID
 }
 

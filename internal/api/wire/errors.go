@@ -27,9 +27,6 @@ type errorRow struct {
 	// HTTP API. Neither text mentions a command of the command line, because the server can be
 	// embedded in another program.
 	advice, httpAdvice string
-	// oldMessage is the message that old servers (built from commit 97e1580) send for this error.
-	// Clients still recognize it.
-	oldMessage string
 }
 
 // findRow returns the first row of errorTable for which match returns true, or nil.
@@ -49,12 +46,12 @@ func rowOf(err error) *errorRow {
 // recognize looks up an error from a server in errorTable. It returns nil if the error is unknown.
 func recognize(reason string, code kv.Code, message string) *kv.Error {
 	row := findRow(func(r *errorRow) bool { return r.reason == reason })
-	// Older servers do not always send a specific reason string. Recognize their errors by code and
-	// message.
+	// An error that a member has received from another member keeps only its code and its message,
+	// and is sent with reasonOther.
 	if row == nil {
 		row = findRow(func(r *errorRow) bool {
 			rest, ok := strings.CutPrefix(message, r.err.Message)
-			return ok && r.err.Code == code && (rest == "" || strings.HasPrefix(rest, ": ")) || message != "" && message == r.oldMessage
+			return ok && r.err.Code == code && (rest == "" || strings.HasPrefix(rest, ": "))
 		})
 	}
 	if row == nil {

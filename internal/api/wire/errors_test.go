@@ -35,7 +35,7 @@ func TestErrorTable(t *testing.T) {
 	}
 }
 
-// Released clients recognize these errors only by their reason.
+// Clients of 0.8.0 recognize these errors only by their reason.
 func TestReleasedReasons(t *testing.T) {
 	for reason, err := range map[string]error{
 		"REQUEST_TOO_OLD": kv.ErrRequestTooOld, "TOO_MANY_CLIENTS": kv.ErrTooManyClients, "TOO_MANY_UPLOADS": kv.ErrTooManyUploads,
@@ -64,9 +64,7 @@ func TestStatusesOfOtherServers(t *testing.T) {
 		{rpctypes.ErrGRPCMemberNotEnoughStarted, kv.ErrUnhealthyCluster},
 		{rpctypes.ErrGRPCRequestTooManyRequests, kv.ErrOverloaded},
 		{StartingStatus("waits for n2"), kv.ErrNoLeader},
-		// Released servers.
-		{withDetail(status.Convert(rpctypes.ErrGRPCKeyNotFound), "", map[string]string{"message": "no key a"}), kv.ErrKeyNotFound},
-		{withDetail(status.Convert(rpctypes.ErrGRPCCompacted), "", map[string]string{"compacted": "7"}), kv.ErrCompacted},
+		// Errors that a member has received from another member.
 		{other(codes.Unavailable, kv.ErrQuarantined.Message), kv.ErrQuarantined},
 		{other(codes.InvalidArgument, kv.ErrPasswordTooLong.Message), kv.ErrPasswordTooLong},
 		// A later server with a reason that this version does not know.
@@ -81,10 +79,10 @@ func TestStatusesOfOtherServers(t *testing.T) {
 	}
 }
 
-func TestHTTPErrorsOfReleasedServers(t *testing.T) {
+func TestHTTPErrorsFromOtherMembers(t *testing.T) {
 	for _, row := range errorTable {
-		for _, message := range []string{row.err.Message, row.err.Message + ": detail", row.oldMessage} {
-			body := Error{Code: CodeName(row.err.Code), Message: message}
+		for _, message := range []string{row.err.Message, row.err.Message + ": detail", ""} {
+			body := Error{Code: CodeName(row.err.Code), Reason: reasonOther, Message: message}
 			if got := body.Err(); errors.Is(got, row.err) != (message != "") {
 				t.Errorf("errors.Is is wrong for the message %q and %v", message, row.err)
 			}

@@ -56,7 +56,6 @@ var errorTable = []errorRow{
 	{err: kv.ErrOverloaded, reason: "OVERLOADED", grpc: etcd(rpctypes.ErrGRPCRequestTooManyRequests)},
 	{
 		err: kv.ErrNoMemory, reason: "NO_MEMORY", grpc: like(rpctypes.ErrGRPCNoSpace),
-		oldMessage: "no memory left for what makes the state larger; delete keys or raise the memory limit; nothing was done",
 	},
 	{
 		err: kv.ErrQuotaExceeded, reason: "QUOTA_EXCEEDED", http: http.StatusConflict, // clients would repeat a request after 429
@@ -65,7 +64,6 @@ var errorTable = []errorRow{
 	{err: kv.ErrNoSpace, reason: "NO_SPACE", grpc: etcd(rpctypes.ErrGRPCNoSpace)},
 	{
 		err: kv.ErrRateLimited, reason: "RATE_LIMITED", grpc: like(rpctypes.ErrGRPCRequestTooManyRequests),
-		oldMessage: "more requests than this caller may make; nothing was done, try again more slowly",
 	},
 	{err: kv.ErrTooManyStreams, reason: "TOO_MANY_STREAMS", grpc: like(rpctypes.ErrGRPCRequestTooManyRequests)},
 	{
@@ -74,7 +72,6 @@ var errorTable = []errorRow{
 	},
 	{
 		err: kv.ErrTooManyLogins, reason: "TOO_MANY_LOGINS", grpc: like(rpctypes.ErrGRPCRequestTooManyRequests),
-		oldMessage: "too many wrong passwords came from this address; this one was not looked at, try again later",
 	},
 	{err: kv.ErrSlowReader, reason: "SLOW_READER", grpc: like(ownStatus(kv.ErrSlowReader))},
 	{err: kv.ErrDataMismatch, reason: "DIVERGENT", grpc: like(rpctypes.ErrGRPCCorrupt)},
@@ -153,9 +150,8 @@ var errorTable = []errorRow{
 	},
 	{
 		err: kv.ErrUnhealthyCluster, reason: "UNHEALTHY_CLUSTER",
-		grpc:       etcd(rpctypes.ErrGRPCUnhealthy, rpctypes.ErrGRPCMemberNotEnoughStarted),
-		advice:     "check the health of the members; if another change is in progress, retry later",
-		oldMessage: "the change would endanger the majority; nothing was done",
+		grpc:   etcd(rpctypes.ErrGRPCUnhealthy, rpctypes.ErrGRPCMemberNotEnoughStarted),
+		advice: "check the health of the members; if another change is in progress, retry later",
 	},
 	{err: kv.ErrUnsupported, reason: "UNSUPPORTED", grpc: etcd(rpctypes.ErrGRPCNotCapable)},
 
@@ -225,7 +221,6 @@ var errorTable = []errorRow{
 	// message.
 	{
 		err: kv.ErrQuarantined, reason: "QUARANTINED",
-		oldMessage: "this member's state differs from the others' and it does not serve; nothing was done, ask another member",
 	},
 	{err: kv.ErrPasswordTooLong, reason: "PASSWORD_TOO_LONG"},
 	{err: kv.ErrAuthNameTooLong, reason: "AUTH_NAME_TOO_LONG"},

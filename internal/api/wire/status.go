@@ -74,7 +74,7 @@ type Report struct {
 	Revision     int64     `json:"revision"`
 	Hash         string    `json:"hash" doc:"The state hash at the applied index. It is equal on all members at the same index. 0 without the role root or concord:backup."`
 	Version      string    `json:"version"`
-	ClusterLevel uint32    `json:"cluster_level" doc:"The feature level that the cluster uses; 0 if the member is too old to report it."`
+	ClusterLevel uint32    `json:"cluster_level" doc:"The feature level that the cluster uses."`
 	Up           int64     `json:"up_ms"`
 	Disk         Disk      `json:"disk"`
 	Memory       Memory    `json:"memory"`

@@ -17,9 +17,8 @@ const (
 	FenceHeader       = "Concord-Fence"
 )
 
-// RequestIDParam is a query parameter with the same meaning as [RequestIDHeader]. It is safer with
-// members of version 0.2.0, which do not support request IDs. Such a member rejects the parameter,
-// but would silently ignore the header.
+// RequestIDParam is a query parameter with the same meaning as [RequestIDHeader]. The libraries for
+// Python and TypeScript send it, also those of 0.8.0.
 const RequestIDParam = "request-id"
 
 // httpClientMark is a prefix of client IDs that is reserved for HTTP requests. The gRPC API rejects

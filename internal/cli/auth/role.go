@@ -119,7 +119,7 @@ func confirmRoleDeletion(ctx context.Context, env *cmdutil.Env, c *client.Client
 		user, _, _ := c.User(ctx, name) // it may have been deleted meanwhile
 		add("user:"+name, user.Roles)
 	}
-	tokens, _, _ := c.AccessTokens(ctx) // an older member has no tokens or no issuers
+	tokens, _, _ := c.AccessTokens(ctx) // etcd has no tokens and no issuers
 	for _, t := range tokens {
 		add(kv.TokenUser(t.ID, t.Name), t.Roles)
 	}

@@ -226,8 +226,7 @@ func newTokenListCommand(std cmdutil.Streams) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			// The error is ignored: only administrators may list expired tokens, and older members
-			// do not support the request.
+			// The error is ignored: only administrators may list expired tokens.
 			expired, _ := c.ExpiredTokens(ctx)
 			if env.Format == "json" {
 				return output.PrintJSON(env.Out, struct {

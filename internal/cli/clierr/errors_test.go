@@ -111,10 +111,9 @@ func failure(reasons ...error) error {
 }
 
 func TestCommandsAreAddedToErrorsOfMembers(t *testing.T) {
-	oldMembers := kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "x: %w", kv.ErrUnsupported), "upgrade all members")
 	for want, err := range map[string]error{
 		"'concord role ls'": kv.ErrRoleNotFound, "'concord cluster members'": kv.ErrMemberNotFound,
-		"'concord cluster history --enable'": kv.ErrHistoryDisabled, "'concord cluster status' lists the versions": oldMembers,
+		"'concord cluster history --enable'": kv.ErrHistoryDisabled,
 	} {
 		body, _ := wire.ErrorOf(err)
 		for way, got := range map[string]error{"local": err, "HTTP": body.Err(), "gRPC": wire.FromStatus(status.Convert(wire.ToStatus(err)))} {

@@ -105,10 +105,6 @@ var hints = []hint{
 		text: "If the output names another member, repeat the command with its address in --endpoints. " +
 			"Otherwise use a later time or revision, or a backup; 'concord cluster history' shows what the history contains.",
 	},
-	{is: kv.ErrUnsupported, code: kv.FailedPrecondition, always: true, text: "'concord cluster status' lists the versions."},
-	// This hint is worded cautiously, because a member that runs an old version is only one
-	// possible cause of the error.
-	{is: kv.ErrUnsupported, code: kv.Unsupported, text: "If an old member is the cause, 'concord cluster status' lists the versions."},
 	{is: ErrConflict, text: "'concord get KEY -o json' prints the current value and its mod_revision."},
 
 	// Hints for a member that cannot start, and for a missing or invalid client profile.

@@ -66,7 +66,7 @@ func runRemove(ctx context.Context, env *cmdutil.Env, member string) error {
 	}
 	var id wire.Identity
 	if err == nil {
-		id, _ = cmdutil.Identity(ctx, c) // after an error, as from an older member, no tokens are revoked
+		id, _ = cmdutil.Identity(ctx, c) // after an error, no tokens are revoked
 	}
 	if id.Authorities != "" {
 		if err := confirmRevocation(ctx, env, c, members, member); err != nil {

@@ -231,9 +231,7 @@ func (r *keyRotation) report(ctx context.Context, result *kv.KeyRotationResult) 
 			}
 			trusted, unlisted := c.Issuers(ctx)
 			lines = append(lines, summary.listRules(trusted.Rules)...)
-			if kv.CodeOf(unlisted) != kv.Unsupported {
-				err = cmp.Or(err, unlisted)
-			}
+			err = cmp.Or(err, unlisted)
 			if r.request.Now {
 				lines = append(lines, "Concord cannot replace the credentials of a backup destination, or the key of a public certificate.")
 			}

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"time"
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/kv"
@@ -77,14 +76,6 @@ func reasonNotToReplace(s *client.ClusterStatus) string {
 	return ofLearner
 }
 
-// lagsBehindOldLeader judges the lag of m if the leader cannot. Leaders do so from release 0.4.0
-// on, which is the first with feature level 4.
-func lagsBehindOldLeader(s *client.ClusterStatus, m *client.MemberStatus) bool {
-	const judgingLevel, maxLag = 4, time.Second
-	isOldLeader := func(l client.MemberStatus) bool { return l.ID == s.Leader && l.FeatureLevel < judgingLevel }
-	return m.LagMillis > maxLag.Milliseconds() && slices.ContainsFunc(s.Members, isOldLeader)
-}
-
 // memberProblem returns the reason why the cluster cannot rely on m while another member is
 // stopped, or "".
 func memberProblem(s *client.ClusterStatus, m *client.MemberStatus) string {
@@ -93,12 +84,8 @@ func memberProblem(s *client.ClusterStatus, m *client.MemberStatus) string {
 		return "does not respond"
 	case m.Fault != "": // includes a member that does not keep up
 		return m.Fault
-	// Check directly whether the member is in contact with the leader. An empty m.Fault does not
-	// prove this, because a leader that runs an older version never sets it.
 	case !m.Connected || m.Unacknowledged || m.Term != s.Term:
 		return "is not connected to the leader"
-	case lagsBehindOldLeader(s, m):
-		return fmt.Sprintf("is %d entries behind the leader", m.LagEntries)
 	case m.Disk.Full:
 		return "has a full disk"
 	}

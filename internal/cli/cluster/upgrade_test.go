@@ -90,13 +90,3 @@ func TestHasOtherVersion(t *testing.T) {
 		t.Error("only a member that reports another version must count as an upgrade")
 	}
 }
-
-func TestUpgradeJudgesLagOnlyForAnOldLeader(t *testing.T) {
-	for leaderLevel, want := range map[uint32]string{1: "n2 is 2 entries behind the leader", 3: "n2 is 2 entries behind the leader", 4: ""} {
-		s := healthyStatus(leaderLevel, 4, 4)
-		s.Members[1].LagEntries, s.Members[1].LagMillis = 2, 1100
-		if got := reasonNotToReplace(s); got != want {
-			t.Errorf("leader with level %d: got the reason %q, want %q", leaderLevel, got, want)
-		}
-	}
-}

@@ -52,7 +52,7 @@ func (env *Env) WarnOfViolations(ctx context.Context, s kv.KV, writes []kv.Op) {
 }
 
 // Violations asks the cluster which schema rules the writes would violate. The result is only for
-// messages: it is empty if the server does not support this check, as with etcd and older members.
+// messages: it is empty if the server does not support this check, as with etcd.
 func Violations(ctx context.Context, s kv.KV, writes []kv.Op) (all []kv.Violation) {
 	if admin, ok := s.(kv.SchemaAdmin); ok {
 		ctx, cancel := context.WithTimeout(ctx, hintTimeout)

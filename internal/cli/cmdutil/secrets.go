@@ -31,7 +31,7 @@ func (p *Printer) LoadSecretKeys(ctx context.Context, c *client.Client) {
 		return
 	}
 	rules, err := c.SecretKeys(ctx)
-	if err == nil || kv.CodeOf(err) == kv.Unsupported || kv.CodeOf(err) == kv.NotFound { // etcd and older members have no rules
+	if err == nil || kv.CodeOf(err) == kv.Unsupported { // etcd has no rules
 		p.values.isSecret, err = keyclass.SecretMatcher(rules.Expression)
 	}
 	p.values.hideAll = err != nil

@@ -11,7 +11,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// schemaKeyLevel is the feature level from which a transaction can change a schema.
+// schemaKeyLevel is the feature level from which a transaction can change a schema. A cluster of
+// 0.8.0 can be below it, and then stores the key of a schema like any other key, without an error.
 const schemaKeyLevel = 4
 
 // loadSchema reads and compiles the --schema file. If the prefix already has a schema, the new one

@@ -95,7 +95,7 @@ func checkSchemas(ctx context.Context, notes io.Writer, c *client.Client, o *app
 	if errors.Is(err, client.ErrOnlyHTTP2) {
 		fmt.Fprintln(notes, "note: this address accepts only gRPC, so schemas are checked only for each key")
 		return nil
-	} else if err != nil && kv.CodeOf(err) != kv.Unsupported {
+	} else if err != nil && kv.CodeOf(err) != kv.Unsupported { // etcd has no schemas
 		return fmt.Errorf("read the schemas: %w", err)
 	}
 	if o.schema != nil {
@@ -151,8 +151,8 @@ func rehearse(ctx context.Context, notes io.Writer, c *client.Client, writes []k
 	return slices.DeleteFunc(violations, func(v kv.Violation) bool { return v.Warn || kv.AuthorOf(ctx).OverrideSchema }), nil
 }
 
-// cannotAsk reports whether err means that an HTTP API call is not available. Either the member
-// does not support the call, or its address accepts only HTTP/2.
+// cannotAsk reports whether err means that an HTTP API call is not available. Either the server
+// is etcd, or its address accepts only HTTP/2.
 func cannotAsk(err error) bool {
 	return errors.Is(err, client.ErrOnlyHTTP2) || kv.CodeOf(err) == kv.Unsupported
 }

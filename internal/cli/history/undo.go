@@ -157,7 +157,7 @@ func runUndo(ctx context.Context, env *cmdutil.Env, c *client.Client, o *undoOpt
 	case !o.dryRun:
 		res, err = commit(ctx, env, o, p)
 	case !kv.AuthorOf(ctx).OverrideSchema:
-		all, _ := p.Violations(ctx) // an older member has no schemas, and a reader may not check them
+		all, _ := p.Violations(ctx) // a reader may not check the schemas
 		cmdutil.PrintViolations(env.Err, all)
 		if slices.ContainsFunc(all, func(v kv.Violation) bool { return !v.Warn }) {
 			err = fmt.Errorf("%w; nothing was written", kv.ErrSchemaViolation)

@@ -111,7 +111,7 @@ func runUsage(ctx context.Context, printer *cmdutil.Printer, s kv.Store, prefix 
 		return err
 	}
 	if admin, ok := s.(kv.QuotaAdmin); ok {
-		all, _ := admin.Quotas(ctx) // etcd and older members return an error
+		all, _ := admin.Quotas(ctx) // etcd returns an error
 		keys := pager.Prefix(prefix)
 		table.quotas = slices.DeleteFunc(all, func(q kv.Quota) bool { return !kv.OverlapsPrefix(keys.Key, keys.End, q.Prefix) })
 	}

@@ -199,8 +199,8 @@ func (s *supervisor) runMember(ctx context.Context) error {
 	return cmp.Or(err, clierr.Exit(0))
 }
 
-// moveVariable contains the chart's value for --move-clients-within. The chart cannot use the
-// variable of that setting, because the image of an earlier release would refuse to start with it.
+// moveVariable contains the chart's value for --move-clients-within. The chart of 0.8.0 sets this
+// variable instead of the variable of that setting.
 const moveVariable = "POD_MOVE_CLIENTS_WITHIN"
 
 // expectVariable names the environment variable with the number of replicas that was configured in

@@ -85,7 +85,7 @@ func respondingEndpoint(ctx context.Context, p *profile.Profile) string {
 				return
 			}
 			defer c.Close()
-			if _, err := cmdutil.Identity(ctx, c); err == nil || kv.CodeOf(err) == kv.NotFound { // an older version lacks the route
+			if _, err := cmdutil.Identity(ctx, c); err == nil {
 				responded <- addr
 				cancel()
 			}

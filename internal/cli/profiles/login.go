@@ -192,11 +192,6 @@ func loginError(err error, withCode bool) error {
 // describe asks the cluster for its name, its ID and its CA certificates, and stores them in p.
 func describe(ctx context.Context, c *client.Client, p *profile.Profile) error {
 	id, err := cmdutil.Identity(ctx, c)
-	if code := kv.CodeOf(err); code == kv.NotFound || code == kv.Unsupported { // an older version
-		var status client.ClusterStatus
-		status, err = c.ClusterStatus(ctx)
-		id.Cluster, id.Name = status.Cluster, p.Cluster
-	}
 	if err != nil {
 		return err
 	}

@@ -171,8 +171,8 @@ func (o *ssoOptions) logIn(ctx context.Context, env *cmdutil.Env, cfg client.Con
 		openBrowser(address)
 		return awaitBrowser(ctx, listener, state)
 	})
-	// ErrUnavailable can also mean that TLS is required: a proxy or an old member closes a
-	// connection without TLS, and its TLS alert does not always reach the client.
+	// ErrUnavailable can also mean that TLS is required: a proxy closes a connection without TLS,
+	// and its TLS alert does not always reach the client.
 	mayNeedTLS := errors.Is(err, client.ErrTLSRequired) || errors.Is(err, client.ErrOtherProtocol) || errors.Is(err, kv.ErrUnavailable)
 	switch {
 	case kv.CodeOf(err) == kv.InvalidArgument:

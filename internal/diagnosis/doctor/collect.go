@@ -55,7 +55,6 @@ func (d *Doctor) Serve(ctx context.Context, r Request) (*Response, error) {
 	}
 	group.Wait()
 	response.History = d.since(r.Diagnosis.Since)
-	response.History.completeSentences()
 	response.LastError = d.lastError()
 	response.Directory = d.directory.Load()
 	if s := d.server.Load(); s != nil {
@@ -150,7 +149,7 @@ func (d *Doctor) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (all kv.Di
 			continue
 		}
 		all.Missing = append(all.Missing, describeMissing(m.Label(), errs[i]))
-		if m.Report != nil && kv.CodeOf(errs[i]) != kv.Unsupported {
+		if m.Report != nil {
 			silent := kv.MemberOverview{Member: m.Member, Connected: true, Err: errs[i].Error()}
 			all.Findings = append(all.Findings, released.Read(silent.Findings())...)
 		}
@@ -203,18 +202,8 @@ func explainLoad(f *kv.Finding, callers []kv.CallerUsage) {
 	}
 }
 
-// completeSentences gives the findings the form that members of 0.8.0 send and expect.
-func (h *history) completeSentences() {
-	for i := range h.Findings {
-		e := &h.Findings[i]
-		if e.FirstNext == e.Next {
-			e.FirstNext = ""
-		}
-		e.Finding = released.Write([]kv.Finding{e.Finding})[0]
-	}
-}
-
-// upgrade reverses completeSentences, and converts what an earlier release has recorded.
+// upgrade converts stored findings of earlier releases, and the complete sentences that members of
+// 0.8.0 send.
 func (h *history) upgrade() {
 	kept := h.Findings[:0]
 	for _, e := range h.Findings {

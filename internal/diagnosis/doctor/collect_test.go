@@ -14,6 +14,7 @@ import (
 	"github.com/concord-kv/concord/internal/diagnosis/cause"
 	"github.com/concord-kv/concord/internal/diagnosis/kinds"
 	"github.com/concord-kv/concord/internal/diagnosis/ranking"
+	"github.com/concord-kv/concord/internal/diagnosis/released"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -23,7 +24,6 @@ func diagnose(since time.Duration, records ...*Record) []kv.Finding {
 	measured := map[kinds.ID]bool{}
 	for _, r := range records {
 		h := r.since(since)
-		h.completeSentences()
 		h.upgrade()
 		h.markMeasured(measured)
 		merge(&all, new(kv.MemberOverview), &Response{History: h}, since)
@@ -192,19 +192,16 @@ func TestEachMemberKeepsItsFinding(t *testing.T) {
 	}
 }
 
-// A collecting member of 0.6.0 reads only Problem and Next.
-func TestRecordIsSentWithCompleteSentences(t *testing.T) {
+// A member of 0.8.0 sends its record with complete sentences.
+func TestRecordWithCompleteSentencesIsRead(t *testing.T) {
 	f := kv.NewFinding(kinds.Queue, "mails", "jobs fail", "see them")
 	f.Evidence, f.Command = "2 dead", "concord queue ls mails"
 	r := new(Record)
 	r.setCurrent([]kv.Finding{f})
 	h := r.since(0)
-	h.completeSentences()
-	sent := h.Findings[0]
-	if sent.Problem != "jobs fail; 2 dead" || sent.Next != "see them: 'concord queue ls mails'" || sent.FirstNext != "" {
-		t.Errorf("sent %+v", sent)
-	}
-	if got := diagnose(0, r)[0]; got.Problem != f.Problem || got.Evidence != f.Evidence || got.Next != f.Next || got.Command != f.Command {
+	h.Findings[0].Finding = released.Write([]kv.Finding{f})[0]
+	h.upgrade()
+	if got := h.Findings[0].Finding; got.Problem != f.Problem || got.Evidence != f.Evidence || got.Next != f.Next || got.Command != f.Command {
 		t.Errorf("got %#v, want %#v", got, f)
 	}
 }

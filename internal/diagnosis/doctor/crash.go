@@ -100,7 +100,7 @@ func explainCrash(text string, now machineState, shared bool) Crash {
 	}
 	header, output, _ := strings.Cut(text, "\n")
 	var before machineState
-	fields, _ := fmt.Sscan(header, &before.oomKills, &before.bootID, &before.cpuSeconds) // older versions write two
+	fields, _ := fmt.Sscan(header, &before.oomKills, &before.bootID, &before.cpuSeconds) // a stored file can have two
 	switch {
 	case output != "":
 		return explainOutput(output)

@@ -1,5 +1,6 @@
-// Package released converts findings from and to the form that all releases read, in which Problem
-// and Next are complete sentences. It is the only code that searches the sentence of a finding.
+// Package released converts findings from and to the form of the HTTP API, in which Problem and
+// Next are complete sentences. It also converts the stored findings of earlier releases. It is the
+// only code that searches the sentence of a finding.
 package released
 
 import (
@@ -31,7 +32,7 @@ func Write(all []kv.Finding) []kv.Finding {
 	return written
 }
 
-// Read reverses [Write]. It also accepts what members up to 0.6.0 send or have recorded.
+// Read reverses [Write]. It also accepts the stored findings of members up to 0.6.0.
 func Read(all []kv.Finding) (read []kv.Finding) {
 	isCauseShown := true
 	for _, f := range all {

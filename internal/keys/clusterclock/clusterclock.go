@@ -16,10 +16,6 @@ import (
 // supports this level accepts the field in requests, whatever the level of its cluster is.
 const Level = 5
 
-// Accepted reports whether all members accept an expiry time in requests. Servers announce this, so
-// that no client sends it to a member that would ignore or reject it.
-func Accepted(c *kv.Capabilities) bool { return c.MemberLevel != nil && c.MemberLevel() >= Level }
-
 // Reading relates the cluster time to the clock of this process.
 type Reading struct {
 	// Cluster is the time in the header of a response.

@@ -3,10 +3,10 @@ package report
 import "github.com/concord-kv/concord/kv"
 
 // WaitingReason is the [kv.ConfigReader.Reason] of an instance that has new values, and waits for
-// its turn to use them. Released members reject a report with an unknown field, so this state has
+// its turn to use them. Members of 0.8.0 reject a report with an unknown field, so this state has
 // no field of its own.
 //
-// The field Rejected stays 0. A released 'concord apply --undo-if' would otherwise undo the change.
+// The field Rejected stays 0. 'concord apply --undo-if' would otherwise undo the change.
 const WaitingReason = "waiting for its turn"
 
 // IsWaiting reports whether the instance waits for its turn; see [WaitingReason].

@@ -25,8 +25,7 @@ const (
 )
 
 // These replacers escape and unescape a job ID for use in a key, where dashes and slashes are
-// separators. Queue workers of version 0.2.0 do not unescape, so they treat the escaped text as the
-// ID.
+// separators.
 var (
 	escapeID   = strings.NewReplacer("~", "~7E", "-", "~2D", "/", "~2F")
 	unescapeID = strings.NewReplacer("~7E", "~", "~2D", "-", "~2F", "/")

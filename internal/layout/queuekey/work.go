@@ -44,7 +44,7 @@ type Work struct {
 // them although its memory or a quota is full.
 //
 // The first comparison of such a transaction is that of the claim, and only its success branch has
-// puts. Released workers send these shapes, so Classify must keep accepting them.
+// puts. Workers of 0.8.0 send these shapes, so Classify must keep accepting them.
 func Classify(t *kv.Txn) Work {
 	comparesClaim := len(t.Compare) > 0 && bytes.Contains(t.Compare[0].Key, []byte(Claims))
 	if !comparesClaim || slices.ContainsFunc(t.Failure, puts) {

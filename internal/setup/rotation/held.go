@@ -17,7 +17,7 @@ func (f *Files) holding(s *state) keyhost.Holding {
 	if id, err := kv.ParseSecretToken(s.Token); err == nil {
 		return keyhost.Holding{Token: id.String(), Join: s.Join}
 	}
-	id, _ := os.ReadFile(filepath.Join(f.first, setup.TokenIDFile)) // missing after a setup by 0.5.0
+	id, _ := os.ReadFile(filepath.Join(f.first, setup.TokenIDFile)) // stored keys of 0.5.0 lack it
 	return keyhost.Holding{Token: strings.TrimSpace(string(id))}
 }
 

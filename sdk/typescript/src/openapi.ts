@@ -1775,7 +1775,7 @@ export interface components {
             /** @description The state hash at the applied index. It is equal on all members at the same index. 0 without the role root or concord:backup. */
             hash?: string;
             version?: string;
-            /** @description The feature level that the cluster uses; 0 if the member is too old to report it. */
+            /** @description The feature level that the cluster uses. */
             cluster_level?: number;
             /** Format: int64 */
             up_ms?: number;
@@ -4032,7 +4032,7 @@ export interface components {
          *     The results of the 64 highest numbers are retained for five minutes.
          */
         RequestID: string;
-        /** @description Like Concord-Request-ID. A member of version 0.2.0 ignores the header, but rejects this parameter. */
+        /** @description Like the header Concord-Request-ID. */
         RequestIDInQuery: string;
         /**
          * @description Like Concord-Request-ID, with a random text for each request. It applies to one method
@@ -5042,7 +5042,7 @@ export interface operations {
     postTxn: {
         parameters: {
             query?: {
-                /** @description Like Concord-Request-ID. A member of version 0.2.0 ignores the header, but rejects this parameter. */
+                /** @description Like the header Concord-Request-ID. */
                 "request-id"?: components["parameters"]["RequestIDInQuery"];
             };
             header?: {
@@ -5200,7 +5200,7 @@ export interface operations {
                 lease: string;
                 /** @description Publish this text as the leader of an election. The lock must be exclusive. */
                 value?: string;
-                /** @description Like Concord-Request-ID. A member of version 0.2.0 ignores the header, but rejects this parameter. */
+                /** @description Like the header Concord-Request-ID. */
                 "request-id"?: components["parameters"]["RequestIDInQuery"];
             };
             header?: {
@@ -5260,7 +5260,7 @@ export interface operations {
                 slots?: number;
                 /** @description Text that describes the client in lists; default: the header User-Agent. */
                 owner?: string;
-                /** @description Like Concord-Request-ID. A member of version 0.2.0 ignores the header, but rejects this parameter. */
+                /** @description Like the header Concord-Request-ID. */
                 "request-id"?: components["parameters"]["RequestIDInQuery"];
             };
             header?: {
@@ -5304,7 +5304,7 @@ export interface operations {
                 lease: string;
                 /** @description Delete only the key of the lock. */
                 "keep-lease"?: "" | "true" | "false";
-                /** @description Like Concord-Request-ID. A member of version 0.2.0 ignores the header, but rejects this parameter. */
+                /** @description Like the header Concord-Request-ID. */
                 "request-id"?: components["parameters"]["RequestIDInQuery"];
             };
             header?: {
@@ -5410,7 +5410,7 @@ export interface operations {
                  * @example 1h
                  */
                 remember?: string;
-                /** @description Like Concord-Request-ID. A member of version 0.2.0 ignores the header, but rejects this parameter. */
+                /** @description Like the header Concord-Request-ID. */
                 "request-id"?: components["parameters"]["RequestIDInQuery"];
             };
             header?: {
@@ -5544,7 +5544,7 @@ export interface operations {
             query: {
                 /** @description A lease from POST /v1/leases that the worker uses for this job only. */
                 lease: string;
-                /** @description Like Concord-Request-ID. A member of version 0.2.0 ignores the header, but rejects this parameter. */
+                /** @description Like the header Concord-Request-ID. */
                 "request-id"?: components["parameters"]["RequestIDInQuery"];
             };
             header?: {
@@ -5603,7 +5603,7 @@ export interface operations {
                 "max-retry-delay"?: string;
                 /** @description The worker stops: the job has no delay, and the attempt does not count. */
                 interrupted?: "" | "true" | "false";
-                /** @description Like Concord-Request-ID. A member of version 0.2.0 ignores the header, but rejects this parameter. */
+                /** @description Like the header Concord-Request-ID. */
                 "request-id"?: components["parameters"]["RequestIDInQuery"];
             };
             header?: {
@@ -5658,7 +5658,7 @@ export interface operations {
             query: {
                 /** @description The field entry in the list of jobs. */
                 entry: string;
-                /** @description Like Concord-Request-ID. A member of version 0.2.0 ignores the header, but rejects this parameter. */
+                /** @description Like the header Concord-Request-ID. */
                 "request-id"?: components["parameters"]["RequestIDInQuery"];
             };
             header?: {
@@ -5700,7 +5700,7 @@ export interface operations {
             query: {
                 /** @description The field entry in the list of jobs. */
                 entry: string;
-                /** @description Like Concord-Request-ID. A member of version 0.2.0 ignores the header, but rejects this parameter. */
+                /** @description Like the header Concord-Request-ID. */
                 "request-id"?: components["parameters"]["RequestIDInQuery"];
             };
             header?: {
@@ -5863,7 +5863,7 @@ export interface operations {
             query?: {
                 /** @description Do nothing if the instance is missing or has another lease. The field deregistered is then false. */
                 lease?: string;
-                /** @description Like Concord-Request-ID. A member of version 0.2.0 ignores the header, but rejects this parameter. */
+                /** @description Like the header Concord-Request-ID. */
                 "request-id"?: components["parameters"]["RequestIDInQuery"];
             };
             header?: {
@@ -7302,7 +7302,7 @@ export interface operations {
                 expires?: components["parameters"]["expires"];
                 /** @description Attach the key to the lease with this hexadecimal ID. */
                 lease?: components["parameters"]["lease"];
-                /** @description Like Concord-Request-ID. A member of version 0.2.0 ignores the header, but rejects this parameter. */
+                /** @description Like the header Concord-Request-ID. */
                 "request-id"?: components["parameters"]["RequestIDInQuery"];
             };
             header: {
@@ -7344,7 +7344,7 @@ export interface operations {
     deleteKeysByKey: {
         parameters: {
             query?: {
-                /** @description Like Concord-Request-ID. A member of version 0.2.0 ignores the header, but rejects this parameter. */
+                /** @description Like the header Concord-Request-ID. */
                 "request-id"?: components["parameters"]["RequestIDInQuery"];
             };
             header?: {
@@ -7387,7 +7387,7 @@ export interface operations {
                 ttl?: components["parameters"]["ttl"];
                 /** @description Attach the key to the lease with this hexadecimal ID. */
                 lease?: components["parameters"]["lease"];
-                /** @description Like Concord-Request-ID. A member of version 0.2.0 ignores the header, but rejects this parameter. */
+                /** @description Like the header Concord-Request-ID. */
                 "request-id"?: components["parameters"]["RequestIDInQuery"];
             };
             header?: {
@@ -7496,7 +7496,7 @@ export interface operations {
                 expires?: components["parameters"]["expires"];
                 /** @description Attach the key to the lease with this hexadecimal ID. */
                 lease?: components["parameters"]["lease"];
-                /** @description Like Concord-Request-ID. A member of version 0.2.0 ignores the header, but rejects this parameter. */
+                /** @description Like the header Concord-Request-ID. */
                 "request-id"?: components["parameters"]["RequestIDInQuery"];
             };
             header: {
@@ -7541,7 +7541,7 @@ export interface operations {
                 prefix?: string;
                 /** @description With prefix: the revision of a list. If one of the keys was created after it, nothing is deleted, and the status is 412. This needs the permission to read. */
                 "listed-at"?: number;
-                /** @description Like Concord-Request-ID. A member of version 0.2.0 ignores the header, but rejects this parameter. */
+                /** @description Like the header Concord-Request-ID. */
                 "request-id"?: components["parameters"]["RequestIDInQuery"];
             };
             header?: {
@@ -7583,7 +7583,7 @@ export interface operations {
                 ttl?: components["parameters"]["ttl"];
                 /** @description Attach the key to the lease with this hexadecimal ID. */
                 lease?: components["parameters"]["lease"];
-                /** @description Like Concord-Request-ID. A member of version 0.2.0 ignores the header, but rejects this parameter. */
+                /** @description Like the header Concord-Request-ID. */
                 "request-id"?: components["parameters"]["RequestIDInQuery"];
             };
             header?: {

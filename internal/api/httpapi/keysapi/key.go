@@ -11,7 +11,6 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/wire"
-	"github.com/concord-kv/concord/internal/keys/clusterclock"
 	"github.com/concord-kv/concord/internal/text/deepjson"
 	"github.com/concord-kv/concord/kv"
 )
@@ -65,14 +64,14 @@ func (a *api) get(w http.ResponseWriter, r *httpapi.Request) error {
 	if asJSON && len(k.Value) > httpapi.PartBytes {
 		send := httpapi.JSONParts(w)
 		out := sendFields(send, []byte{'{'}, k, res.Time, true)
-		send(appendRevision(a.appendExpires(out, k), res.Revision))
+		send(appendRevision(appendExpires(out, k), res.Revision))
 		return nil
 	}
 	body := k.Value
 	if asJSON {
 		h["Content-Type"] = jsonType
 		body = appendFields([]byte{'{'}, k, res.Time, true)
-		body = appendRevision(a.appendExpires(body, k), res.Revision)
+		body = appendRevision(appendExpires(body, k), res.Revision)
 	} else {
 		h["Content-Type"] = contentType(k.Value)
 		h["X-Content-Type-Options"] = noSniff
@@ -82,10 +81,9 @@ func (a *api) get(w http.ResponseWriter, r *httpapi.Request) error {
 	return nil
 }
 
-// appendExpires appends the expiry time of k, but only if all members accept it as a parameter. A
-// client can then pass it on without knowing their versions.
-func (a *api) appendExpires(out []byte, k *kv.KeyValue) []byte {
-	if k.Expires == 0 || !clusterclock.Accepted(&a.Capabilities) {
+// appendExpires appends the expiry time of k, if it has one.
+func appendExpires(out []byte, k *kv.KeyValue) []byte {
+	if k.Expires == 0 {
 		return out
 	}
 	return appendNumber(out, "expires", int64(k.Expires))
