@@ -170,7 +170,8 @@ func TestRefusedCompressedRequests(t *testing.T) {
 		{extension.CombinedMethod, "other", 1, codes.Unimplemented},
 	} {
 		put := &pb.PutRequest{Key: []byte("k"), Value: make([]byte, c.size)}
-		if err := conn.Invoke(t.Context(), c.method, put, new(pb.PutResponse), grpc.UseCompressor(c.compressor)); status.Code(err) != c.want {
+		err := conn.Invoke(t.Context(), c.method, put, new(pb.PutResponse), grpc.UseCompressor(c.compressor))
+		if status.Code(err) != c.want {
 			t.Errorf("%s with %d bytes and %s: got %v, want %v", c.method, c.size, c.compressor, err, c.want)
 		}
 	}

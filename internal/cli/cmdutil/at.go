@@ -47,7 +47,8 @@ func LocalTime(t time.Time) string { return pasttime.Format(t.Local()) }
 // disabled or does not cover p, the result can be from a few seconds before p.
 func (p PastTime) Revision(ctx context.Context, c *client.Client) (kv.Revision, error) {
 	rev, err := c.RevisionAtTime(ctx, p.Time)
-	if errors.Is(err, kv.ErrHistoryDisabled) || errors.Is(err, kv.ErrHistoryGap) || kv.CodeOf(err) == kv.Unsupported { // etcd has no history
+	isEtcd := kv.CodeOf(err) == kv.Unsupported
+	if errors.Is(err, kv.ErrHistoryDisabled) || errors.Is(err, kv.ErrHistoryGap) || isEtcd {
 		rev, err = c.RevisionAgo(ctx, max(0, time.Since(p.Time)))
 	}
 	if err != nil {

@@ -201,7 +201,8 @@ func TestRecordWithCompleteSentencesIsRead(t *testing.T) {
 	h := r.since(0)
 	h.Findings[0].Finding = released.Write([]kv.Finding{f})[0]
 	h.upgrade()
-	if got := h.Findings[0].Finding; got.Problem != f.Problem || got.Evidence != f.Evidence || got.Next != f.Next || got.Command != f.Command {
+	got := h.Findings[0].Finding
+	if got.Problem != f.Problem || got.Evidence != f.Evidence || got.Next != f.Next || got.Command != f.Command {
 		t.Errorf("got %#v, want %#v", got, f)
 	}
 }

@@ -21,8 +21,8 @@ type report struct {
 	// reason.
 	Keys      kv.KeyReport `json:"keys"`
 	Unsettled string       `json:"unsettled,omitempty"`
-	// Token is the ID of the root token of this member's machine, and Join is [state.Join]. With stored
-	// keys of 0.5.0 or earlier, a member knows only a token from a key rotation.
+	// Token is the ID of the root token of this member's machine, and Join is [state.Join]. With
+	// stored keys of 0.5.0 or earlier, a member knows only a token from a key rotation.
 	Token string `json:"token,omitempty"`
 	Join  string `json:"join,omitempty"`
 }

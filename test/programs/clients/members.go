@@ -91,7 +91,8 @@ func (s *scenario) connect(ctx context.Context, endpoints []string) error {
 			return err
 		}
 	}
-	s.profile.Token, err = concord("token", "create", "--user", "root:secret", "--prefix", "s/", "--prefix", service.Prefix, "--allow", "readwrite")
+	s.profile.Token, err = concord("token", "create", "--user", "root:secret",
+		"--prefix", "s/", "--prefix", service.Prefix, "--allow", "readwrite")
 	if err != nil {
 		return err
 	}

@@ -12,7 +12,8 @@ import { Badge } from '../../parts/notices.js';
 
 /**
  * @typedef {{kind: string, severity: string, subject: string, headline: string, step: string,
- *   detail?: string, symptom?: boolean, cause?: string, evidence?: string, command?: string}} Finding
+ *   detail?: string, symptom?: boolean, cause?: string, evidence?: string,
+ *   command?: string}} Finding
  */
 /** @typedef {Finding & {symptoms: Finding[]}} Problem */
 /** @typedef {{time_ms: number, member: string, text: string, position: number}} ClusterEvent */
