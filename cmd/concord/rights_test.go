@@ -80,7 +80,7 @@ func commandCases(etcd, consul string) []commandCase {
 			"queue ls in/q", "lock ls in/", "lock break in/nothing", "queue retry in/q --all", "queue rm in/q nothing", "elect --watch in/held --limit 1",
 		}},
 		{canWrite, []string{"put in/new x", "queue add in/q x", "del in/nothing", "lease keep-alive --once 1b59"}},
-		{canReadWrite, []string{"cp in/key in/copy --dry-run", "mv in/key in/moved --dry-run", "put in/key x --if-rev 1", "lock in/held --try", "bench put get --prefix in/ --keys 1 --clients 1 --duration 1ms", "queue work in/empty --until-empty -- true", "edit in/edited", "import consul --prefix in/ " + consul, "import etcd --prefix in/ --endpoint " + etcd}},
+		{canReadWrite, []string{"cp in/key in/copy --dry-run", "mv in/key in/moved --dry-run", "put in/key x --if-rev 1", "lock in/held --try", "bench put get --prefix in/ --keys 1 --clients 1 --duration 1ms", "queue work in/empty --until-empty -- true", "edit in/edited", "import consul --prefix in/ " + consul, "import etcd --prefix in/ --from " + etcd}},
 		{otherKeys, []string{"get out/key", "put out/new x"}},
 		{clusterAdmin, []string{
 			"purge in/nothing", "cluster history --max-age 1d",
