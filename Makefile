@@ -70,7 +70,7 @@ incidents: build ## cause incidents, check the first finding of concord doctor, 
 	go build -o bin/fakes3 ./test/harness/fakes3/serve
 	CONCORD=bin/concord test/incidents/run
 
-LAST_RELEASE = 8b62ebde
+LAST_RELEASE = d6a10fdc
 # Further commits can follow after commas.
 RELEASES ?= $(LAST_RELEASE)
 bench-release: NETWORK = -rounds 7

@@ -70,7 +70,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: keys
-          image: "concord:0.8.0"
+          image: "concord:0.9.0"
           imagePullPolicy: IfNotPresent
           command: [concord]
           args: ["pod","keys","concord","--ca-name=concord-ca","--keys-version=1","--secret-name=concord","--tls-name=concord-tls","--formed"]
@@ -190,7 +190,7 @@ spec:
               app.kubernetes.io/instance: "concord"
       containers:
         - name: concord
-          image: "concord:0.8.0"
+          image: "concord:0.9.0"
           imagePullPolicy: IfNotPresent
           command: [concord, pod, run, --]
           args:

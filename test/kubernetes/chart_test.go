@@ -251,7 +251,7 @@ func TestInvalidValues(t *testing.T) {
 		"replicaCount=5":                       "replicaCount",
 		"replicas=-1":                          "replicas",
 		"replicas=three":                       "replicas",
-		"image.tag=0.3.0":                      "needs Concord 0.4.0",
+		"image.tag=0.7.0":                      "needs Concord 0.8.0",
 		"image.digest=latest":                  "digest",
 		`podLabels.app\.kubernetes\.io/name=a`: "podLabels must not contain app.kubernetes.io/name",
 		"zones.podLabel=z,zones.list={a}":      "cannot be combined",

@@ -27,20 +27,22 @@ func loadChart(t *testing.T) *chartv2.Chart {
 	return chart
 }
 
-// TestUpgradeWithReusedValues renders the chart with the defaults of the first released chart.
+// TestUpgradeWithReusedValues renders the chart with the defaults of the first and last release.
 func TestUpgradeWithReusedValues(t *testing.T) {
 	for _, flags := range [][]string{nil, {"-f", etcdValues}, {"--set", "fullnameOverride=other,serviceMonitor.enabled=true"}} {
 		r := release{name: "store"}
 		must(t, r.configure(flags...))
 		want, err := r.render()
 		must(t, err)
-		chart := loadChart(t)
-		chart.Values, err = common.ReadValuesFile("testdata/released-values.yaml")
-		must(t, err)
-		got, err := r.renderChart(chart)
-		must(t, err)
-		if diff := cmp.Diff(want, got); diff != "" {
-			t.Errorf("flags %v: the manifests depend on new defaults (-new +released):\n%s", flags, diff)
+		for _, file := range []string{"testdata/first-values.yaml", "testdata/released-values.yaml"} {
+			chart := loadChart(t)
+			chart.Values, err = common.ReadValuesFile(file)
+			must(t, err)
+			got, err := r.renderChart(chart)
+			must(t, err)
+			if diff := cmp.Diff(want, got); diff != "" {
+				t.Errorf("%s, flags %v: the manifests depend on new defaults (-new +released):\n%s", file, flags, diff)
+			}
 		}
 		if got, want := mustRender(t, r.name, flags...).set.Spec.Selector.MatchLabels, releasedSelector(r.name); !maps.Equal(got, want) {
 			t.Errorf("flags %v: got the selector %v, want %v, because it is immutable", flags, got, want)

@@ -2,7 +2,7 @@
 // prints the figures of docs/contributing/benchmarks.md. Every member is a process, and the stores
 // run in alternating rounds.
 //
-//	go run ./network -concord ../../bin/concord -releases 8b62ebde
+//	go run ./network -concord ../../bin/concord -releases d6a10fdc
 //	go run ./network -concord ../../bin/concord -releases= -rows 'TLS: put' -profiles profiles
 //	go run ./network -concord ../../bin/concord -zookeeper
 //	go run ./network -concord ../../bin/concord -sustained 20m

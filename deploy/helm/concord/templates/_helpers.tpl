@@ -38,7 +38,7 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
 {{- define "concord.image" -}}
-{{- if regexMatch `^v?0\.[0-3]\.` .Values.image.tag }}{{ fail "this chart needs Concord 0.4.0 or newer: change image.tag, or use the chart of that version" }}{{ end -}}
+{{- if regexMatch `^v?0\.[0-7]\.` .Values.image.tag }}{{ fail "this chart needs Concord 0.8.0 or newer: change image.tag, or use the chart of that version" }}{{ end -}}
 {{ .Values.image.repository }}:{{ default .Chart.AppVersion .Values.image.tag }}{{ with get .Values.image "digest" }}@{{ . }}{{ end }}
 {{- end }}
 
