@@ -80,10 +80,7 @@ func (p manualPage) title() string {
 // isListed reports whether p appears in the manual's list of pages. A user can still print an
 // unlisted page.
 func (p manualPage) isListed() bool {
-	if p.title() == "This page has moved" || path.Base(p.name) == "README" {
-		return false
-	}
-	return !strings.HasPrefix(p.name, "contributing/")
+	return path.Base(p.name) != "README" && !strings.HasPrefix(p.name, "contributing/")
 }
 
 func readPages(files fs.FS) (pages []manualPage, err error) {

@@ -15,7 +15,6 @@ func testPages(t *testing.T) []manualPage {
 		"contributing/design.md": {Data: []byte("# Design\n")},
 		"guides/README.md":       {Data: []byte("# Guides\n")},
 		"guides/keys.md":         {Data: []byte("# Write keys\n")},
-		"guides/old.md":          {Data: []byte("# This page has moved\n")},
 		"reference/keys.md":      {Data: []byte("# Keys\n")},
 		"start/tutorial.md":      {Data: []byte("# Tutorial\n")},
 	})
@@ -44,7 +43,6 @@ func TestFindPage(t *testing.T) {
 		{typed: "../reference/keys.md#watches", want: "reference/keys"},
 		{typed: "tutorial", want: "start/tutorial"},
 		{typed: "design.md", want: "contributing/design"},
-		{typed: "guides/old", want: "guides/old"},
 		{typed: "README.md", want: "README"},
 		{typed: "keys", exitCode: clierr.ExitUsage},
 		{typed: "orial", exitCode: clierr.ExitNotFound},

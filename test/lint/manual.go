@@ -11,7 +11,7 @@ import (
 
 var (
 	// pageName matches the path of a page of the manual, including any leading directories. It also
-	// matches the upper-case file names that the pages had in version 0.2.0.
+	// matches upper-case file names, such as SECURITY.md.
 	pageName = regexp.MustCompile(`([\w./-]*?)\b(docs/[\w/-]+\.md|[A-Z][A-Z-]+\.md)`)
 	// uncheckedBlock matches shell examples whose output .ci/manual does not check.
 	uncheckedBlock = regexp.MustCompile("(?m)^```(sh|shell|bash)$")
@@ -19,10 +19,6 @@ var (
 	// are run by test/kubernetes instead of the script .ci/manual.
 	kubernetesBlock = regexp.MustCompile("(?m)^```shell\n(kubectl|helm) ")
 )
-
-// movedPage is the first line of a stub in the manual, a page that exists only to keep old links
-// working. Such a page need not be listed in an index.
-const movedPage = "# This page has moved\n"
 
 // guidesWithOwnTests have commands that another test runs, and not .ci/manual.
 var guidesWithOwnTests = []string{"kubernetes.md", "migration.md", "python.md", "typescript.md"}
@@ -33,9 +29,6 @@ func checkPages(t *tree) (out []finding) {
 	for _, file := range t.texts {
 		dir, name := path.Split(file.path)
 		if !strings.HasPrefix(dir, "docs/") || path.Ext(name) != ".md" || name == "README.md" {
-			continue
-		}
-		if bytes.HasPrefix(file.data, []byte(movedPage)) {
 			continue
 		}
 		index, _ := fs.ReadFile(t.fsys, dir+"README.md") // a missing index lists no page
@@ -54,7 +47,9 @@ func checkPages(t *tree) (out []finding) {
 
 // withInventedPages lists the test files that mention pages of the manual that do not exist, as
 // test data.
-var withInventedPages = []string{"test/lint/rules_test.go", "test/lint/manual_test.go", "tools/packages/markdown_test.go"}
+var withInventedPages = []string{
+	"test/lint/rules_test.go", "test/lint/manual_test.go", "test/lint/testdata/released-pages.txt", "tools/packages/markdown_test.go",
+}
 
 // checkPageNames checks references to manual pages in code, scripts and charts. Each page must
 // exist. Help texts and messages must not refer to a page by its file path, because users may have
@@ -98,7 +93,7 @@ func printsMessages(file text) bool {
 // words.
 var manualCommand = regexp.MustCompile(`concord\s+manual\s+([a-z]+/[\w/-]+)`)
 
-// checkManualCommands reports commands 'concord manual PAGE' whose page is missing or has moved.
+// checkManualCommands reports commands 'concord manual PAGE' whose page is missing.
 func checkManualCommands(t *tree) (out []finding) {
 	for _, file := range t.texts {
 		if slices.Contains(withInventedPages, file.path) {
@@ -106,10 +101,9 @@ func checkManualCommands(t *tree) (out []finding) {
 		}
 		for _, m := range manualCommand.FindAllSubmatchIndex(file.data, -1) {
 			page := "docs/" + string(file.data[m[2]:m[3]]) + ".md"
-			content, err := fs.ReadFile(t.fsys, page)
-			if err != nil || bytes.HasPrefix(content, []byte(movedPage)) {
+			if !exists(t.fsys, page) {
 				line := 1 + bytes.Count(file.data[:m[0]], []byte("\n"))
-				out = append(out, finding{file.path, line, "the page " + page + " does not exist or has moved"})
+				out = append(out, finding{file.path, line, "the page " + page + " does not exist"})
 			}
 		}
 	}
