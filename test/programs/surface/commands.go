@@ -1,11 +1,9 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
-	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -17,11 +15,13 @@ import (
 type command struct {
 	Use      string
 	Aliases  []string
+	Long     string
+	Example  string
 	Flags    []flag
 	Commands []*command
 }
 
-type flag struct{ Name, Shorthand, Type string }
+type flag struct{ Name, Shorthand, Type, Usage string }
 
 // names returns the name of the command, followed by its aliases.
 func (c *command) names() []string { return append(strings.Fields(c.Use)[:1], c.Aliases...) }
@@ -57,116 +57,113 @@ func (c *command) flagTypes() map[string]string {
 	return types
 }
 
+// help returns the help texts of c and of all commands below it.
+func (c *command) help() string {
+	texts := []string{c.Long, c.Example}
+	for _, f := range c.Flags {
+		texts = append(texts, f.Usage)
+	}
+	for _, sub := range c.Commands {
+		texts = append(texts, sub.help())
+	}
+	return strings.Join(texts, "\n")
+}
+
+// hasFlag reports whether the help of c or of a command below it lists the flag.
+func (c *command) hasFlag(name string) bool {
+	return c.flagTypes()[name] != "" || slices.ContainsFunc(c.Commands, func(sub *command) bool { return sub.hasFlag(name) })
+}
+
 // commandTree returns all commands of the program.
 func (p program) commandTree(ctx context.Context) (*command, error) {
 	out, err := p.run(ctx, nil, "__commands")
-	if err != nil { // commit 97e1580 does not have this command
-		return p.parseHelp(ctx, nil)
+	if err != nil {
+		return nil, fmt.Errorf("list the commands: %w: %s", err, out)
 	}
 	root := new(command)
 	return root, json.Unmarshal([]byte(out), root)
 }
 
-var (
-	helpSection = regexp.MustCompile(`(?m)^(\S.*):\n((?:  .*\n)+)`)
-	helpFlag    = regexp.MustCompile(`(?m)^  (?:-(\w), |    )--([\w-]+)(?: (\w+))?  `)
-	helpCommand = regexp.MustCompile(`(?m)^  ([a-z-]+) `)
-)
-
-// parseHelp returns a command and its subcommands according to their help texts.
-func (p program) parseHelp(ctx context.Context, path []string) (*command, error) {
-	c := &command{Use: "concord"}
-	if len(path) > 0 {
-		c.Use = path[len(path)-1]
-	}
-	out, err := p.run(ctx, nil, append(slices.Clone(path), "--help")...)
-	if err != nil {
-		return nil, fmt.Errorf("help of %q: %w: %s", path, err, out)
-	}
-	_, usage, _ := strings.Cut(out, "Usage:\n")
-	for _, section := range helpSection.FindAllStringSubmatch(usage, -1) {
-		title, text := section[1], section[2]
-		flags := helpFlag.FindAllStringSubmatch(text, -1)
-		switch {
-		case title == "Aliases":
-			c.Aliases = strings.Split(strings.TrimSpace(text), ", ")[1:]
-		case title == "Examples", c.Use == "etcd":
-		case len(flags) > 0:
-			for _, f := range flags {
-				c.Flags = append(c.Flags, flag{Name: f[2], Shorthand: f[1], Type: cmp.Or(f[3], "bool")})
-			}
-		default:
-			for _, name := range helpCommand.FindAllStringSubmatch(text, -1) {
-				sub, err := p.parseHelp(ctx, append(slices.Clone(path), name[1]))
-				if err != nil {
-					return nil, err
-				}
-				c.Commands = append(c.Commands, sub)
-			}
-		}
-	}
-	return c, nil
-}
-
-// unlistedFlags contains flags that may be hidden from a command's help. The test tries each of
-// them to find out whether the command accepts it.
-var unlistedFlags = []string{"--expect", "--level", "--prefix", "--slow-reader", "--slow-request", "--timeout"}
-
-// listCommands returns one line of text for each CLI command, each flag and each setting that the
-// program accepts. The package comment describes the format.
-func (p program) listCommands(ctx context.Context) ([]string, error) {
+// listCommands returns the lines for the commands, flags, settings and variables that the help of
+// the program or the manual shows. The package comment describes the format.
+func (p program) listCommands(ctx context.Context, manual string) ([]string, error) {
 	root, err := p.commandTree(ctx)
 	if err != nil {
 		return nil, err
 	}
-	lines := p.listCommand(ctx, root, nil)
-	for _, name := range slices.Concat(unlistedFlags, slices.Collect(maps.Keys(root.find([]string{"serve"}).flagTypes()))) {
-		name, long := strings.CutPrefix(name, "--")
-		if known, err := p.hasSetting(ctx, name); err != nil {
+	shown := manual + root.help()
+	lines := root.list(nil, shown, func(path []string, flag string) string { return p.probeType(ctx, path, flag) })
+	variables := findAll(variableName, shown)
+	for _, f := range root.find([]string{"serve"}).Flags {
+		known, err := p.accepts(ctx, variableOf(f.Name), f.Name)
+		if err != nil {
 			return nil, err
-		} else if long && known {
-			lines = append(lines, "setting "+name)
+		}
+		if known {
+			lines = append(lines, "setting "+f.Name)
+			variables = slices.DeleteFunc(variables, func(name string) bool { return name == variableOf(f.Name) })
+		}
+	}
+	for _, name := range variables {
+		known, err := p.accepts(ctx, name)
+		if err != nil {
+			return nil, err
+		}
+		if known {
+			lines = append(lines, "variable "+name)
 		}
 	}
 	return lines, nil
 }
 
-func (p program) listCommand(ctx context.Context, c *command, path []string) (lines []string) {
+// list returns the lines for the flags and subcommands of c, which has this path. A subcommand or a
+// hidden flag counts only if the text shown has it. probe returns the type of a hidden flag, or "".
+func (c *command) list(path []string, shown string, probe func(path []string, flag string) string) (lines []string) {
 	prefix := strings.Join(append([]string{"concord"}, path...), " ")
 	types := c.flagTypes()
-	for _, name := range unlistedFlags {
-		if types[name] == "" && len(c.Flags) > 0 {
-			types[name] = p.probeType(ctx, path, name)
+	if len(path) > 0 && len(c.Flags) > 0 {
+		for _, name := range findAll(flagName, strings.Join(usesOf(shown, path), "\n")) {
+			if types[name] == "" && name != "--help" {
+				types[name] = probe(path, name)
+			}
 		}
 	}
 	for name, typ := range types {
-		if typ != "" && name != "--help" && name != "-h" {
+		if typ != "" {
 			lines = append(lines, "flag "+prefix+" "+name+" "+typ)
 		}
 	}
 	for _, sub := range c.Commands {
-		if names := sub.names(); names[0] != "help" {
-			for _, name := range names {
-				lines = append(lines, "command "+prefix+" "+name)
-			}
-			lines = append(lines, p.listCommand(ctx, sub, append(slices.Clone(path), names[0]))...)
+		subPath := append(slices.Clone(path), sub.names()[0])
+		if len(usesOf(shown, subPath)) == 0 {
+			continue
 		}
+		for _, name := range sub.names() {
+			lines = append(lines, "command "+prefix+" "+name)
+		}
+		lines = append(lines, sub.list(subPath, shown, probe)...)
 	}
 	return lines
 }
 
-// unknownSetting matches the error message with which any release of Concord rejects the name of an
-// unknown setting.
-var unknownSetting = regexp.MustCompile(`unknown setting|unknown environment variable|is no setting`)
+// unknownSetting matches the errors for an unknown key of the settings file or variable.
+var unknownSetting = regexp.MustCompile(`unknown setting|unknown environment variable`)
 
-// hasSetting reports whether the program accepts the named setting both in its settings file and as
-// an environment variable.
-func (p program) hasSetting(ctx context.Context, name string) (bool, error) {
+func variableOf(setting string) string {
+	return "CONCORD_" + strings.ToUpper(strings.ReplaceAll(setting, "-", "_"))
+}
+
+// accepts reports whether a member accepts the environment variable, and the keys in its settings
+// file. A member knows the variables of all commands.
+func (p program) accepts(ctx context.Context, variable string, keys ...string) (bool, error) {
+	var settings strings.Builder
+	for _, key := range keys {
+		settings.WriteString(key + ":\n")
+	}
 	file := filepath.Join(p.dir, "settings.yaml")
-	if err := os.WriteFile(file, []byte(name+":\n"), 0o600); err != nil {
+	if err := os.WriteFile(file, []byte(settings.String()), 0o600); err != nil {
 		return false, err
 	}
-	variable := "CONCORD_" + strings.ToUpper(strings.ReplaceAll(name, "-", "_"))
 	return !unknownSetting.MatchString(p.loadSettings(ctx, []string{variable + "=0"}, file)), nil
 }
 
@@ -175,8 +172,8 @@ var quotedName = regexp.MustCompile(`"([a-z][a-z0-9-]*)"`)
 
 // listEtcdFlags returns one line of text for each flag that 'concord etcd' accepts.
 func (p program) listEtcdFlags(ctx context.Context, source string) (lines []string, err error) {
-	// Look for flag names in the source code, because the help of 'concord etcd' omits the flags of
-	// older etcd versions.
+	// Look for flag names in the source code. The manual promises the flags of older etcd versions,
+	// but neither it nor the help lists them.
 	var text []byte
 	err = filepath.WalkDir(source, func(path string, d os.DirEntry, err error) error {
 		if err == nil && strings.HasSuffix(path, "flags.go") && strings.Contains(path[len(source):], "etcd") {

@@ -1,10 +1,10 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
-	"maps"
 	"net/http"
 	"os"
 	"os/exec"
@@ -14,6 +14,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/concord-kv/concord/test/harness/changelog"
 	"github.com/concord-kv/concord/test/harness/cluster"
 	"github.com/concord-kv/concord/test/harness/loopback"
 )
@@ -25,102 +26,200 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// released returns the words of each released item of a kind, without the kind.
-func released(t *testing.T, kind string) (items [][]string) {
+// list is the text of a list. The package comment describes the format.
+type list string
+
+func readReleased(t *testing.T) list {
 	t.Helper()
 	files, err := filepath.Glob("released/*.txt")
 	must(t, err)
-	var lines []string
-	for _, file := range files {
-		text, err := os.ReadFile(file)
-		must(t, err)
-		if !strings.Contains("\n"+string(text), "\n"+kind+" ") {
-			t.Fatalf("%s has no item of the kind %s", file, kind)
-		}
-		lines = append(lines, strings.Split(string(text), "\n")...)
+	if len(files) != 1 {
+		t.Fatalf("the directory released contains the lists %q, want only that of the last release", files)
 	}
-	slices.Sort(lines)
-	for _, line := range slices.Compact(lines) {
+	text, err := os.ReadFile(files[0])
+	must(t, err)
+	for _, kind := range []string{"command", "flag", "setting", "variable", "metric", "etcd", "route", "http"} {
+		if len(list(text).items(kind)) == 0 {
+			t.Fatalf("%s has no item of the kind %s", files[0], kind)
+		}
+	}
+	return list(text)
+}
+
+// items returns the words of each item of a kind, without the kind.
+func (l list) items(kind string) (items [][]string) {
+	for line := range strings.Lines(string(l)) {
 		if rest, ok := strings.CutPrefix(line, kind+" "); ok {
 			items = append(items, strings.Fields(rest))
 		}
 	}
-	if len(items) == 0 {
-		t.Fatal("the directory released contains no list")
-	}
 	return items
 }
 
-func TestProgram(t *testing.T) {
-	p := program{path: cluster.ConcordFor(t), dir: t.TempDir()}
-	for name, check := range map[string]func(*testing.T, program){
-		"commands": checkCommands, "settings": checkSettings, "etcd": checkEtcdFlags, "routes": checkRoutes,
+func removal(name string) changelog.Break {
+	return changelog.Break{Name: name, Problem: name + " does not exist"}
+}
+
+// Each check runs with the list of the release, and with an invented list that it must reject.
+func TestReleasedSurface(t *testing.T) {
+	root, err := cluster.Root()
+	must(t, err)
+	changes, err := os.ReadFile(filepath.Join(root, "CHANGELOG.md"))
+	must(t, err)
+	released, path := readReleased(t), cluster.ConcordFor(t)
+	for _, c := range []struct {
+		name     string
+		check    func(*testing.T, program, list) []changelog.Break
+		invented list
+		want     []string
+	}{
+		{
+			name: "commands", check: checkCommands,
+			invented: `
+command concord old
+command concord old sub
+flag concord old --prefix bool
+flag concord get --prefix duration
+flag concord get --once string
+flag concord get --everywhere string
+flag concord put --everywhere string`,
+			want: []string{"--everywhere", "concord get --once", "concord get --prefix", "concord old"},
+		},
+		{
+			name: "variables", check: checkVariables,
+			invented: "setting no-such-name\nvariable CONCORD_INVENTED",
+			want:     []string{"CONCORD_INVENTED", "CONCORD_NO_SUCH_NAME"},
+		},
+		{name: "metrics", check: checkMetrics, invented: "metric concord_old_total", want: []string{"concord_old_total"}},
+		{name: "etcd", check: checkEtcdFlags, invented: "etcd --old bool", want: []string{"concord etcd --old"}},
+		{name: "routes", check: checkRoutes, invented: "route PATCH /v1/txn", want: []string{"PATCH /v1/txn"}},
+		{
+			name: "openapi", check: checkOpenAPI,
+			invented: `
+http GET /v1/old response 200 application/json $.size integer
+http POST /v1/txn request query old-parameter string
+http POST /v1/txn response 200 application/json $ array
+http POST /v1/txn response 200 application/json $[] object
+http POST /v1/txn request application/json $.old array
+http POST /v1/txn request application/json $.old[].size integer
+route GET /v1/old`,
+			want: []string{"GET /v1/old", "POST /v1/txn", "old", "old-parameter"},
+		},
 	} {
-		t.Run(name, func(t *testing.T) {
+		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			check(t, p)
+			p := program{path: path, dir: t.TempDir()}
+			if err := changelog.Check(string(changes), c.check(t, p, released)); err != nil {
+				t.Error(err)
+			}
+			checkNames(t, c.check(t, p, c.invented), c.want)
 		})
 	}
 }
 
-func checkCommands(t *testing.T, p program) {
-	root, err := p.commandTree(t.Context())
-	must(t, err)
-	for _, words := range released(t, "command") {
-		if root.find(words[1:]) == nil {
-			t.Errorf("the command '%s' does not exist", strings.Join(words, " "))
+// checkNames checks that a changelog explains the breaks if it has all these names, and only then.
+func checkNames(t *testing.T, breaks []changelog.Break, names []string) {
+	t.Helper()
+	section := "# Changelog\n\n## 2\n`" + strings.Join(names, "`, `") + "`"
+	if err := changelog.Check(section, breaks); err != nil {
+		t.Errorf("invented list: the changelog names %q, but got the error %v", names, err)
+	}
+	for _, name := range names {
+		quoted := "`" + name + "`"
+		err := changelog.Check(strings.ReplaceAll(section, quoted, ""), breaks)
+		if err == nil || !strings.Contains(err.Error(), "write "+quoted) {
+			t.Errorf("invented list: got the error %v, want one that asks for %s", err, quoted)
 		}
 	}
-	for _, words := range released(t, "flag") {
+}
+
+func checkCommands(t *testing.T, p program, released list) (breaks []changelog.Break) {
+	root, err := p.commandTree(t.Context())
+	must(t, err)
+	for _, words := range released.items("command") {
+		hasParent := root.find(words[1:len(words)-1]) != nil
+		if hasParent && root.find(words[1:]) == nil {
+			breaks = append(breaks, removal(strings.Join(words, " ")))
+		}
+	}
+	commandsWith := map[string]int{}
+	for _, words := range released.items("flag") {
+		commandsWith[words[len(words)-2]]++
+	}
+	for _, words := range released.items("flag") {
 		n := len(words)
-		path, name, want := words[1:n-2], words[n-2], words[n-1]
+		path, flag, want := words[1:n-2], words[n-2], words[n-1]
 		c := root.find(path)
 		if c == nil {
 			continue // reported above
 		}
-		if slices.Equal(path, []string{"ls"}) && name == "--level" {
-			// One release has this flag with a value, and the other without. Both forms must work.
-			form := map[string]string{"bool": name, "string": name + "=strong"}[want]
-			if out, err := p.parse(t.Context(), path, form); err != nil {
-				t.Errorf("concord ls %s: %v: %s", form, err, out)
-			}
+		got := c.flagTypes()[flag]
+		if got == "" { // the flag may be hidden
+			got = p.probeType(t.Context(), path, flag)
+		}
+		if got == want {
 			continue
 		}
-		if slices.Equal(path, []string{"ls"}) && name == "--consistency" && want == "bool" {
-			continue // the help of a1e7b4b0 shows the flag --level under this wrong name
+		b := flagBreak(strings.Join(words[:n-1], " "), got, want)
+		if commandsWith[flag] > 1 && !root.hasFlag(flag) {
+			b.Name = flag // one entry of the changelog covers all these commands
 		}
-		got := c.flagTypes()[name]
-		if got == "" { // the flag is hidden, or has a new name
-			got = p.probeType(t.Context(), path, name)
-		}
-		if got != want {
-			t.Errorf("%s: got the type %q, want %q", strings.Join(words[:n-1], " "), got, want)
-		}
+		breaks = append(breaks, b)
 	}
+	return breaks
+}
+
+func flagBreak(name, got, want string) changelog.Break {
+	if got == "" {
+		return removal(name)
+	}
+	return changelog.Break{Name: name, Problem: fmt.Sprintf("%s has the type %s instead of %s", name, got, want)}
 }
 
 // The type of a setting is that of the flag of 'concord serve' with the same name.
-func checkSettings(t *testing.T, p program) {
-	if known, err := p.hasSetting(t.Context(), "no-such-name"); err != nil || known {
-		t.Fatalf("hasSetting returned %v and error %v for an invented name", known, err)
-	}
-	for _, words := range released(t, "setting") {
-		if known, err := p.hasSetting(t.Context(), words[0]); err != nil || !known {
-			t.Errorf("the setting %s does not exist (error: %v)", words[0], err)
+func checkVariables(t *testing.T, p program, released list) (breaks []changelog.Break) {
+	for _, words := range released.items("setting") {
+		key, variable := words[0], variableOf(words[0])
+		known, err := p.accepts(t.Context(), variable, key)
+		must(t, err)
+		if !known {
+			breaks = append(breaks, changelog.Break{Name: variable, Problem: "the setting " + key + " does not exist"})
 		}
 	}
+	for _, words := range released.items("variable") {
+		known, err := p.accepts(t.Context(), words[0])
+		must(t, err)
+		if !known {
+			breaks = append(breaks, removal(words[0]))
+		}
+	}
+	return breaks
 }
 
-func checkEtcdFlags(t *testing.T, p program) {
+func checkMetrics(t *testing.T, _ program, released list) (breaks []changelog.Break) {
+	root, err := cluster.Root()
+	must(t, err)
+	current, err := readMetrics(root)
+	must(t, err)
+	for _, words := range released.items("metric") {
+		if !slices.Contains(current, words[0]) {
+			breaks = append(breaks, removal(words[0]))
+		}
+	}
+	return breaks
+}
+
+func checkEtcdFlags(t *testing.T, p program, released list) (breaks []changelog.Break) {
 	var names, want []string
-	for _, words := range released(t, "etcd") {
+	for _, words := range released.items("etcd") {
 		names, want = append(names, words[0]), append(want, words[1])
 	}
 	for i, got := range p.etcdTypes(t.Context(), names) {
 		if got != want[i] {
-			t.Errorf("concord etcd %s: got the type %q, want %q", names[i], got, want[i])
+			breaks = append(breaks, flagBreak("concord etcd "+names[i], got, want[i]))
 		}
 	}
+	return breaks
 }
 
 // pages contains the released paths that the OpenAPI document does not describe. The tests in
@@ -129,7 +228,7 @@ var pages = []string{"/health", "/livez", "/readyz", "/metrics", "/version", "/d
 
 // checkRoutes asks a member for the methods of each path. A request with an unknown method changes
 // nothing, and the response lists the methods.
-func checkRoutes(t *testing.T, p program) {
+func checkRoutes(t *testing.T, p program, released list) (breaks []changelog.Break) {
 	addr := loopback.For(t)
 	cluster.StartFor(t, exec.Command(p.path, "serve", "--data-dir", t.TempDir(), "--client-addr", addr, "--dns-addr", "127.0.0.1:0"))
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
@@ -156,51 +255,74 @@ func checkRoutes(t *testing.T, p program) {
 		})
 	}
 	parameter := regexp.MustCompile(`\{\w+\}`)
-	for _, words := range released(t, "route") {
+	for _, words := range released.items("route") {
 		method, path := words[0], parameter.ReplaceAllString(words[1], "a")
 		if method == http.MethodGet && slices.Contains(pages, path) {
 			continue
 		}
 		header, err := send(t.Context(), http.MethodTrace, path, http.StatusMethodNotAllowed)
 		if allowed := header.Get("Allow"); err != nil || !slices.Contains(strings.Split(allowed, ", "), method) {
-			t.Errorf("the member does not serve %s %s: it allows %q (error: %v)", method, words[1], allowed, err)
+			route := strings.Join(words, " ")
+			problem := fmt.Sprintf("the member does not serve %s: it allows %q (error: %v)", route, allowed, err)
+			breaks = append(breaks, changelog.Break{Name: route, Problem: problem})
 		}
 	}
+	return breaks
 }
 
-// wronglyDocumented contains places that a released OpenAPI document describes, but that the
-// released program neither accepts nor sends.
-var wronglyDocumented = []string{
-	"GET /v1/services response 200 application/json $.services[].instances[].ttl_ms",
-	"GET /v1/services/{instance} response 200 application/json $.instances[].ttl_ms",
-	"PUT /v1/services/{instance} request application/json $.ttl_ms",
-	"POST /v1/txn response 412 header ETag",
-}
-
-// A request may accept more types than in a release, but a response must have the same types.
-func TestOpenAPI(t *testing.T) {
+// A request may accept more types than in the release, but a response must have the same types.
+func checkOpenAPI(t *testing.T, _ program, released list) (breaks []changelog.Break) {
 	root, err := cluster.Root()
 	must(t, err)
 	current, err := readAPI(root)
 	must(t, err)
-	for _, words := range released(t, "route") {
+	for _, words := range released.items("route") {
 		if route := strings.Join(words, " "); !slices.Contains(current.routes, route) {
-			t.Errorf("the route %s does not exist", route)
+			breaks = append(breaks, removal(route))
 		}
 	}
-	types := map[string][]string{} // of all releases together
-	for _, words := range released(t, "http") {
-		place := strings.Join(words[:len(words)-1], " ")
-		if !slices.Contains(wronglyDocumented, place) {
-			types[place] = append(types[place], strings.Split(words[len(words)-1], "|")...)
+	var broken []string // places; the sorted list has a field before its parts
+	for _, words := range released.items("http") {
+		n := len(words)
+		route, place := strings.Join(words[:2], " "), strings.Join(words[:n-1], " ")
+		isPart := func(parent string) bool {
+			return strings.HasPrefix(place, parent+".") || strings.HasPrefix(place, parent+"[")
 		}
-	}
-	for _, place := range slices.Sorted(maps.Keys(types)) {
-		got, want := current.types[place], slices.Compact(slices.Sorted(slices.Values(types[place])))
+		if !slices.Contains(current.routes, route) || slices.ContainsFunc(broken, isPart) {
+			continue
+		}
+		got, want := current.types[place], strings.Split(words[n-1], "|")
 		missing := slices.ContainsFunc(want, func(typ string) bool { return !slices.Contains(got, typ) })
-		if missing || strings.Fields(place)[2] == "response" && !slices.Equal(got, want) {
-			t.Errorf("%s: got the types %q, want %q", place, got, want)
+		if missing || words[2] == "response" && !slices.Equal(got, want) {
+			broken = append(broken, place)
+			problem := fmt.Sprintf("%s has the types %q instead of %q", place, got, want)
+			breaks = append(breaks, changelog.Break{Name: cmp.Or(fieldName(words[n-2]), route), Problem: problem})
 		}
+	}
+	return breaks
+}
+
+// fieldName returns the last name in a path such as $.keys[].ttl, or "" for a whole body.
+func fieldName(path string) string {
+	path = strings.TrimRight(path, "$.*[]")
+	return path[strings.LastIndex(path, ".")+1:]
+}
+
+func TestListHasOnlyShownNames(t *testing.T) {
+	root := &command{Use: "concord", Commands: []*command{
+		{Use: "get KEY", Aliases: []string{"read"}, Flags: []flag{{Name: "limit", Shorthand: "n", Type: "int64"}}},
+		{Use: "getall", Flags: []flag{{Name: "fast", Type: "bool"}}},
+	}}
+	const manual = "`get KEY` prints a key.\n$ concord get --older a | sort --unique\nThe flag `--hidden` is of another command."
+	probe := func(_ []string, flag string) string {
+		return map[string]string{"--older": "bool", "--hidden": "bool"}[flag]
+	}
+	want := []string{
+		"command concord get", "command concord read",
+		"flag concord get --limit int", "flag concord get --older bool", "flag concord get -n int",
+	}
+	if got := slices.Sorted(slices.Values(root.list(nil, manual, probe))); !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
 
