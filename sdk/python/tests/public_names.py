@@ -1,15 +1,18 @@
-"""Prints the public names of the library with their parameters, for the comparison with released versions."""
+"""Prints the public names of the library with their parameters, for the comparison with the last release."""
 
 import inspect
 from collections.abc import Iterator
 
 import concord
+import concord.testing
 
 
 def describe(name: str, value: object) -> Iterator[str]:
     yield name
-    if inspect.isfunction(value):
-        for position, parameter in enumerate(inspect.signature(value).parameters.values()):
+    is_called_by_python = name.endswith("__") and not name.endswith(".__init__")
+    if inspect.isfunction(value) and not is_called_by_python:
+        parameters = [parameter for parameter in inspect.signature(value).parameters.values() if parameter.name != "self"]
+        for position, parameter in enumerate(parameters):
             yield f"{name}({parameter.name})"
             if parameter.kind <= parameter.POSITIONAL_OR_KEYWORD:
                 yield f"{name}({parameter.name}) at {position}"
@@ -24,9 +27,10 @@ def describe(name: str, value: object) -> Iterator[str]:
 
 def is_promised(owner: type, method: str) -> bool:
     if method == "__init__":  # the library creates all other objects
-        return owner.__name__.endswith("Client") or hasattr(owner, "__dataclass_fields__")
+        return owner.__name__.endswith(("Client", "Member")) or hasattr(owner, "__dataclass_fields__")
     return method.strip("_").removeprefix("a") in {"enter", "exit", "iter", "next"}
 
 
 for export in concord.__all__:
     print(*describe(export, getattr(concord, export)), sep="\n")
+print(*describe("testing.Member", concord.testing.Member), sep="\n")
