@@ -24,6 +24,8 @@ import concord
 from concord._cachefile import CacheFile, Saved, decode, encode
 
 SAMPLE = Path(__file__).parents[2].joinpath("testdata/format-1.cache").read_bytes()
+# The libraries of the releases have written these files; see test/stored.
+RELEASED = sorted(Path(__file__).parents[2].joinpath("testdata/released").glob("*.cache"))
 FORKING = """if True:
     import concord, os, signal, sys
     config = concord.Client(profile=sys.argv[1], timeout=1).config(sys.argv[2], cache=sys.argv[3])
@@ -73,6 +75,14 @@ class Cache(Case):
         with concord.Client(relay.address, timeout=0.2) as client, self.assertLogs("concord"):
             self.assertEqual(client.config("shop/", nested=True, cache=self.path).value, {"db": {"port": 5432}, "greeting": "grüezi\n"})
         self.assertRaisesRegex(ValueError, "format '2'", decode, SAMPLE.replace(b"format 1", b"format 2"))
+
+    def test_caches_of_releases(self) -> None:
+        relay, _ = self.outage()
+        self.assertTrue(RELEASED)
+        for file in RELEASED:
+            self.path.write_bytes(encode(replace(decode(file.read_bytes()), endpoints=[relay.address])))
+            with self.subTest(file.name), concord.Client(relay.address, timeout=0.2) as client, self.assertLogs("concord"):
+                self.assertEqual(client.config("app/", cache=self.path).value, {"greeting": "Grüße ☃", "port": "8080"})
 
     def test_random_damage(self) -> None:
         seed = random.randrange(1 << 32)

@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { createHash, randomInt } from 'node:crypto';
-import { existsSync, lstatSync, mkdtempSync, readFileSync, renameSync, rmSync, statSync, symlinkSync, writeFileSync } from 'node:fs';
+import { existsSync, lstatSync, mkdtempSync, readdirSync, readFileSync, renameSync, rmSync, statSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test, type TestContext } from 'node:test';
@@ -56,6 +56,22 @@ test('the sample', async (t) => {
   const config = await offline.config('shop/', undefined, { nested: true, cache });
   assert.deepEqual(config.value, { db: { port: 5432 }, greeting: 'grüezi\n' });
   assert.throws(() => decode(sample.replace('format 1', 'format 2')), /format "2"/);
+});
+
+// The libraries of the releases have written these files; see test/stored.
+test('the caches of releases', async (t) => {
+  const { cache, outage } = await prepare(t);
+  const directory = new URL('../../../testdata/released/', import.meta.url);
+  const names = readdirSync(directory);
+  assert.notEqual(names.length, 0);
+  for (const name of names) {
+    const text = readFileSync(new URL(name, directory), 'utf8');
+    writeFileSync(cache, text);
+    const { offline } = await outage({ cluster_id: decode(text).cluster });
+    const config = await offline.config('app/', undefined, { cache });
+    assert.deepEqual(config.value, { greeting: 'Grüße ☃', port: '8080' }, name);
+    await offline.close();
+  }
 });
 
 test('random damage', () => {
