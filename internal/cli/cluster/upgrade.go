@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -21,19 +22,22 @@ type upgradeAdvice struct {
 	// this concord binary.
 	ClusterLevel uint32 `json:"cluster_level"`
 	ProgramLevel uint32 `json:"program_level"`
-	// Reversible is true if a downgrade remains possible after all members run this version.
+	// Reversible is true if the members can return to their version after the upgrade.
 	Reversible bool `json:"reversible"`
 
 	canRaise bool // all members support ProgramLevel
 }
 
 func adviseUpgrade(s *client.ClusterStatus, programLevel uint32) upgradeAdvice {
-	// An upgrade is always reversible, because it does not raise the cluster's feature level.
-	a := upgradeAdvice{Reason: reasonNotToReplace(s), ClusterLevel: 1, ProgramLevel: programLevel, Reversible: true}
-	for i := range s.Members {
-		if r := s.Members[i].Report; r != nil {
-			// Members that support only feature level 1 report no level, so 1 is the default.
-			a.ClusterLevel = max(a.ClusterLevel, r.ClusterLevel)
+	a := upgradeAdvice{Reason: reasonNotToReplace(s), ProgramLevel: programLevel, Reversible: true}
+	for _, m := range s.Members {
+		if m.Report == nil {
+			continue
+		}
+		a.ClusterLevel = max(a.ClusterLevel, m.Report.ClusterLevel)
+		if err := member.CheckRelease(m.Name, m.Version); err != nil {
+			a.Reason = err.Error()
+			a.Reversible = false
 		}
 	}
 	a.CanReplace = a.Reason == ""
@@ -108,10 +112,16 @@ func (a *upgradeAdvice) print(out io.Writer) error {
 		replace = "do not replace a member now: " + a.Reason
 	}
 	undo := fmt.Sprintf("an upgrade to this program can be undone: the feature level remains %d", a.ClusterLevel)
-	if a.ProgramLevel < a.ClusterLevel {
+	switch {
+	case !a.Reversible:
+		undo = "an upgrade to this program can be undone only by a restore"
+	case a.ProgramLevel < a.ClusterLevel:
 		undo = fmt.Sprintf("this program cannot run a member: it supports feature level %d, but the members have level %d",
 			a.ProgramLevel, a.ClusterLevel)
-	} else if a.canRaise && a.ProgramLevel > a.ClusterLevel {
+	case a.ClusterLevel < member.ServingLevel:
+		undo = fmt.Sprintf("an upgrade to this program can be undone: the feature level becomes %d, which the members support",
+			member.ServingLevel)
+	case a.canRaise && a.ProgramLevel > a.ClusterLevel:
 		undo += "; all members support a higher one, so 'concord cluster level --raise' can complete the upgrade"
 	}
 	_, err := fmt.Fprintf(out, "\nupgrade: %s\nupgrade: %s\n", replace, undo)

@@ -14,7 +14,7 @@ func healthyStatus(levels ...uint32) *client.ClusterStatus {
 	for i, level := range levels {
 		s.Members = append(s.Members, client.MemberStatus{
 			Member: client.MemberInfo{ID: fmt.Sprint(i + 1), Name: fmt.Sprint("n", i+1)}, FeatureLevel: level,
-			Answered: true, Connected: true, Report: &client.MemberReport{Term: 7},
+			Answered: true, Connected: true, Report: &client.MemberReport{Term: 7, Version: "0.8.0"},
 		})
 	}
 	return s
@@ -66,13 +66,11 @@ func TestUpgradeReversible(t *testing.T) {
 		cluster, program uint32
 		want             string
 	}{
-		{[]uint32{0, 0, 0}, 0, 1, "can be undone: the feature level remains 1"},
-		{[]uint32{0, 0, 0}, 0, 2, "can be undone: the feature level remains 1"},
-		{[]uint32{2, 1, 2}, 1, 2, "can be undone: the feature level remains 1"},
-		{[]uint32{2, 2, 2}, 1, 1, "can be undone: the feature level remains 1"},
-		{[]uint32{2, 2, 2}, 1, 2, "level --raise"},
-		{[]uint32{2, 2, 2}, 2, 2, "can be undone: the feature level remains 2"},
-		{[]uint32{2, 2, 2}, 2, 1, "this program cannot run a member: it supports feature level 1, but the members have level 2"},
+		{[]uint32{5, 5, 5}, 1, 5, "can be undone: the feature level becomes 5, which the members support"},
+		{[]uint32{5, 5, 5}, 5, 5, "can be undone: the feature level remains 5\n"},
+		{[]uint32{6, 5, 6}, 5, 6, "can be undone: the feature level remains 5\n"},
+		{[]uint32{6, 6, 6}, 5, 6, "level --raise"},
+		{[]uint32{6, 6, 6}, 6, 5, "this program cannot run a member: it supports feature level 5, but the members have level 6"},
 	} {
 		var out strings.Builder
 		s := healthyStatus(c.members...)
@@ -81,6 +79,15 @@ func TestUpgradeReversible(t *testing.T) {
 		if err := a.print(&out); err != nil || !a.Reversible || !strings.Contains(out.String(), c.want) {
 			t.Errorf("%+v: got reversible %v, error %v and %q", c, a.Reversible, err, &out)
 		}
+	}
+}
+
+func TestUpgradeFromEarlierReleaseIsNotRolling(t *testing.T) {
+	s := healthyStatus(5, 5, 5)
+	s.Members[1].Version = "0.7.0"
+	a := adviseUpgrade(s, 5)
+	if a.CanReplace || a.Reversible || !strings.Contains(a.Reason, "member n2 runs version 0.7.0") {
+		t.Errorf("got %+v, want a refusal that names n2", a)
 	}
 }
 
