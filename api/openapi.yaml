@@ -136,7 +136,7 @@ paths:
     put:
       summary: Change the settings for leases.
       description: |-
-        Missing fields keep their values. The cluster needs feature level 3.
+        Missing fields keep their values.
 
         Requires the role root or concord:cluster.
       requestBody:
@@ -165,7 +165,7 @@ paths:
     put:
       summary: Raise the feature level of the cluster.
       description: |-
-        Programs with a lower level can then no longer be members. The change cannot be undone.
+        Programs with a lower level can then no longer be members. The change cannot be undone. A level that the cluster has reached changes nothing.
 
         Requires the role root or concord:cluster.
       requestBody:
@@ -313,7 +313,7 @@ paths:
     post:
       summary: Make a member a learner that the autopilot does not promote.
       description: |-
-        Needs feature level 3. Rejected if the remaining voters would have no quorum.
+        Rejected if the remaining voters would have no quorum.
 
         Requires the role root or concord:cluster.
       requestBody:
@@ -433,7 +433,7 @@ paths:
       description: |-
         The first schedule starts with the settings of the members, or with the defaults.
         The member that receives the request tests the destination, and changes nothing if the
-        test fails. The other members test it afterwards. The cluster needs feature level 3.
+        test fails. The other members test it afterwards.
 
         Requires the role root.
       requestBody:
@@ -508,7 +508,7 @@ paths:
     patch:
       summary: Change the limits of an access token, or suspend or resume it.
       description: |-
-        Missing fields keep their values. The cluster needs feature level 3.
+        Missing fields keep their values.
 
         Requires the role root or concord:auth.
       parameters:
@@ -1253,7 +1253,7 @@ paths:
       operationId: postAuthOffboard
   /v1/auth/expired-tokens:
     get:
-      summary: List the access tokens that have expired in the last week; at most 1,000, from feature level 4.
+      summary: List the access tokens that have expired in the last week; at most 1,000.
       description: Requires the role root or concord:auth.
       responses:
         "200":
@@ -1276,7 +1276,7 @@ paths:
         4XX: {$ref: '#/components/responses/Error'}
       operationId: getClusterSecretKeys
     patch:
-      summary: Add or remove rules for secret keys. This needs feature level 4.
+      summary: Add or remove rules for secret keys.
       description: Requires the role root or concord:cluster.
       requestBody:
         required: true
@@ -1441,7 +1441,7 @@ paths:
       operationId: deleteAuthLoginsByName
   /v1/auth/issuers/{name}:
     put:
-      summary: Add or replace an issuer, and read its keys. This needs the role root and feature level 4.
+      summary: Add or replace an issuer, and read its keys. This needs the role root.
       description: Requires the role root or concord:auth.
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}, description: The name of the issuer.}
@@ -2005,7 +2005,7 @@ components:
     rev: {name: rev, in: query, schema: {type: integer, format: int64, minimum: 0}, description: "Read at this revision; 0 means the latest. If it is compacted, the read uses the history, and the header Concord-History-Gap names each range of revisions in which keys with a lease or TTL can be missing."}
     at: {name: at, in: query, schema: {type: string}, description: "Read the state at this time: a duration before now, as in 90s, or a time, as in 2026-01-31T12:00:00Z. Without the history, the state can be a few seconds older."}
     ttl: {name: ttl, in: query, schema: {type: string}, description: "Delete the key after this time, as in 30s, unless it is written again."}
-    expires: {name: expires, in: query, schema: {type: integer, format: int64, minimum: 1}, description: "Delete the key at this cluster time, which is the field expires of a read. The request also needs ttl with the time that remains, which applies below feature level 5."}
+    expires: {name: expires, in: query, schema: {type: integer, format: int64, minimum: 1}, description: "Delete the key at this cluster time, which is the field expires of a read. The request also needs ttl with the time that remains."}
     lease: {name: lease, in: query, schema: {type: string}, description: Attach the key to the lease with this hexadecimal ID.}
     AcceptJSON: {name: Accept, in: header, required: true, schema: {type: string, enum: [application/json]}, description: "Without this header, the response is the raw value."}
     ValueType: {name: Content-Type, in: header, required: true, schema: {type: string, enum: [application/vnd.concord.value+json]}, description: "Without this header, the body is stored as it is."}
@@ -2300,7 +2300,7 @@ components:
         enabled: {type: boolean}
         voters: {type: integer, description: The target number of voters.}
         dead_after_ms: {type: integer, format: int64, description: How long a member may be unreachable before it is replaced.}
-        remove_after_ms: {type: integer, format: int64, description: How long a learner may be unreachable before it is removed; missing below feature level 3.}
+        remove_after_ms: {type: integer, format: int64, description: How long a learner may be unreachable before it is removed.}
         leader_zone: {type: string, description: The zone to which the leadership is transferred.}
         leader: {type: string, description: The ID of the leader; empty without one.}
         judgement: {type: array, items: {type: string}, description: 'The next action and its reason, or the reason why it is not possible.'}
@@ -2310,8 +2310,8 @@ components:
         enabled: {type: boolean}
         voters: {type: integer, description: 'An odd number; 0 means 3, or 5 if the cluster was formed with 5 or more members.'}
         dead_after_ms: {type: integer, format: int64, description: How long a member may be unreachable before it is replaced.}
-        remove_after_ms: {type: integer, format: int64, description: How long a learner may be unreachable before it is removed. Needs feature level 3.}
-        leader_zone: {type: string, description: The zone to which the leadership is transferred; empty for none. Needs feature level 3.}
+        remove_after_ms: {type: integer, format: int64, description: How long a learner may be unreachable before it is removed.}
+        leader_zone: {type: string, description: The zone to which the leadership is transferred; empty for none.}
     Reads:
       type: object
       required: [leader_reads, history_ms, history_bytes]
@@ -2544,7 +2544,7 @@ components:
         left_ms: {type: [integer, "null"], format: int64, description: The remaining lifetime; null if it does not expire.}
         last_used: {type: string, description: The hour in which this member last received the token (RFC 3339); empty if never since the member started.}
         machine: {type: string, description: The machine whose root token this is. Missing if the token was created below feature level 3.}
-        creator: {type: string, description: 'The user that has created the token, or token:NAME. Missing below feature level 3.'}
+        creator: {type: string, description: 'The user that has created the token, or token:NAME. Missing if the token was created below feature level 3.'}
         origin: {type: string, description: 'The machine whose root token has created the token, directly or through other tokens.'}
         limits: {$ref: '#/components/schemas/TokenLimits'}
     Permission:

@@ -93,10 +93,6 @@ type Capabilities struct {
 
 	// History reads the recorded history of changes, and changes the settings for recording it.
 	History History
-	// MemberLevel returns the highest feature level that all members support, according to the
-	// local member list; see [Member.Level]. Members that have never started are ignored. Unlike
-	// [Status.ClusterLevel], the result changes as soon as members are upgraded or downgraded.
-	MemberLevel func() uint32
 	// Level reads and raises the feature level of the cluster.
 	Level LevelAdmin
 	// DemoteMember makes a voter a learner until [Cluster.PromoteMember] is called for it. It fails

@@ -30,7 +30,6 @@ func (n *Node) Capabilities() kv.Capabilities {
 		ReadSettings:       n,
 		Alarms:             n,
 		Level:              n.levelAdmin(),
-		MemberLevel:        n.machine.LowestMemberLevel,
 		DemoteMember:       n.DemoteMember,
 		AwaitMemberChanges: n.AwaitChanges,
 

@@ -110,7 +110,8 @@ type Hooks struct {
 	Level uint32
 	// Version, if not empty, replaces the constant Version.
 	Version string
-	// InitialLevel, if not 0, makes a new cluster form at this feature level, as with an old release.
+	// InitialLevel, if not 0, makes a new cluster form at this feature level, as with an old
+	// release.
 	InitialLevel uint32
 	// WrapMachine lets a test replace the state machine by one that computes wrong results.
 	WrapMachine func(replica.Machine) replica.Machine

@@ -72,8 +72,8 @@ type (
 		Member kv.MemberID `json:"member,string"`
 		Full   bool        `json:"full"`
 		Limit  int64       `json:"limit,omitempty"` // in bytes
-		// CanPause is always true. Members of 0.8.0 would otherwise reject puts for a member that is
-		// about to pause.
+		// CanPause is always true. Members of 0.8.0 would otherwise reject puts for a member that
+		// is about to pause.
 		CanPause bool `json:"can_pause,omitempty"`
 	}
 

@@ -193,7 +193,7 @@ components:
     rev: {name: rev, in: query, schema: {type: integer, format: int64, minimum: 0}, description: "Read at this revision; 0 means the latest. If it is compacted, the read uses the history, and the header Concord-History-Gap names each range of revisions in which keys with a lease or TTL can be missing."}
     at: {name: at, in: query, schema: {type: string}, description: "Read the state at this time: a duration before now, as in 90s, or a time, as in 2026-01-31T12:00:00Z. Without the history, the state can be a few seconds older."}
     ttl: {name: ttl, in: query, schema: {type: string}, description: "Delete the key after this time, as in 30s, unless it is written again."}
-    expires: {name: expires, in: query, schema: {type: integer, format: int64, minimum: 1}, description: "Delete the key at this cluster time, which is the field expires of a read. The request also needs ttl with the time that remains, which applies below feature level 5."}
+    expires: {name: expires, in: query, schema: {type: integer, format: int64, minimum: 1}, description: "Delete the key at this cluster time, which is the field expires of a read. The request also needs ttl with the time that remains."}
     lease: {name: lease, in: query, schema: {type: string}, description: Attach the key to the lease with this hexadecimal ID.}
     AcceptJSON: {name: Accept, in: header, required: true, schema: {type: string, enum: [application/json]}, description: "Without this header, the response is the raw value."}
     ValueType: {name: Content-Type, in: header, required: true, schema: {type: string, enum: [application/vnd.concord.value+json]}, description: "Without this header, the body is stored as it is."}

@@ -17,7 +17,7 @@ var (
 	}
 	ListExpiredTokens = Endpoint[None, ExpiredTokens]{
 		Method: http.MethodGet, Path: "/v1/auth/expired-tokens", Right: kv.ManageAuth,
-		Summary: "List the access tokens that have expired in the last week; at most 1,000, from feature level 4.",
+		Summary: "List the access tokens that have expired in the last week; at most 1,000.",
 	}
 	GetSecretKeys = Endpoint[None, SecretKeys]{
 		Method: http.MethodGet, Path: "/v1/cluster/secret-keys", Right: kv.AnyUser,
@@ -26,7 +26,7 @@ var (
 	}
 	ChangeSecretKeys = Endpoint[SecretKeysChange, SecretKeys]{
 		Method: http.MethodPatch, Path: "/v1/cluster/secret-keys", Right: kv.ManageCluster,
-		Summary: "Add or remove rules for secret keys. This needs feature level 4.",
+		Summary: "Add or remove rules for secret keys.",
 		Example: `{"patterns": ["*password*"]}`,
 	}
 )

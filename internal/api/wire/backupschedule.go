@@ -19,7 +19,7 @@ var (
 		Summary: "Store or change the backup schedule. Missing fields keep their value.",
 		Description: `The first schedule starts with the settings of the members, or with the defaults.
 The member that receives the request tests the destination, and changes nothing if the
-test fails. The other members test it afterwards. The cluster needs feature level 3.`,
+test fails. The other members test it afterwards.`,
 		Example: `{"destination": "s3://backups/prod", "recipients": ["age1..."]}`,
 	}
 	RemoveBackupSchedule = Endpoint[None, BackupSchedule]{

@@ -15,7 +15,7 @@ var (
 	ChangeToken = Endpoint[TokenChange, ChangedToken]{
 		Method: http.MethodPatch, Path: RevokeToken.Path, Wildcard: RevokeToken.Wildcard, Right: kv.ManageAuth,
 		Summary:     "Change the limits of an access token, or suspend or resume it.",
-		Description: "Missing fields keep their values. The cluster needs feature level 3.",
+		Description: "Missing fields keep their values.",
 		Example:     `{"rate":100}`,
 	}
 	GetLeaseRules = Endpoint[None, LeaseRules]{

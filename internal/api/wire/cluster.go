@@ -27,7 +27,7 @@ var (
 	DemoteMember = Endpoint[MemberRef, MemberChange]{
 		Method: http.MethodPost, Path: "/v1/cluster/demote", Right: kv.ManageCluster,
 		Summary:     "Make a member a learner that the autopilot does not promote.",
-		Description: "Needs feature level 3. Rejected if the remaining voters would have no quorum.",
+		Description: "Rejected if the remaining voters would have no quorum.",
 	}
 	RemoveMember = Endpoint[MemberRef, MemberChange]{
 		Method: http.MethodPost, Path: "/v1/cluster/remove", Right: kv.ManageCluster, Lenient: true,
@@ -147,7 +147,7 @@ type Autopilot struct {
 	Enabled           bool     `json:"enabled"`
 	Voters            int      `json:"voters" doc:"The target number of voters."`
 	DeadAfterMillis   int64    `json:"dead_after_ms" doc:"How long a member may be unreachable before it is replaced."`
-	RemoveAfterMillis int64    `json:"remove_after_ms,omitempty" doc:"How long a learner may be unreachable before it is removed; missing below feature level 3."`
+	RemoveAfterMillis int64    `json:"remove_after_ms,omitempty" doc:"How long a learner may be unreachable before it is removed."`
 	LeaderZone        string   `json:"leader_zone,omitempty" doc:"The zone to which the leadership is transferred."`
 	Leader            string   `json:"leader" doc:"The ID of the leader; empty without one."`
 	Judgement         []string `json:"judgement" doc:"The next action and its reason, or the reason why it is not possible."`
@@ -178,8 +178,8 @@ type AutopilotChange struct {
 	Enabled           *bool   `json:"enabled,omitempty"`
 	Voters            *int    `json:"voters,omitempty" doc:"An odd number; 0 means 3, or 5 if the cluster was formed with 5 or more members."`
 	DeadAfterMillis   *int64  `json:"dead_after_ms,omitempty" input:"nonzero" doc:"How long a member may be unreachable before it is replaced."`
-	RemoveAfterMillis *int64  `json:"remove_after_ms,omitempty" input:"nonzero" doc:"How long a learner may be unreachable before it is removed. Needs feature level 3."`
-	LeaderZone        *string `json:"leader_zone,omitempty" doc:"The zone to which the leadership is transferred; empty for none. Needs feature level 3."`
+	RemoveAfterMillis *int64  `json:"remove_after_ms,omitempty" input:"nonzero" doc:"How long a learner may be unreachable before it is removed."`
+	LeaderZone        *string `json:"leader_zone,omitempty" doc:"The zone to which the leadership is transferred; empty for none."`
 }
 
 // Apply copies the fields that c contains to a.

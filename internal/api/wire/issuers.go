@@ -33,7 +33,7 @@ var (
 	}
 	SetIssuer = Endpoint[IssuerSettings, Issuers]{
 		Method: http.MethodPut, Path: "/v1/auth/issuers/{name}", Right: kv.ManageAuth, Wildcard: "The name of the issuer.",
-		Summary: "Add or replace an issuer, and read its keys. This needs the role root and feature level 4.",
+		Summary: "Add or replace an issuer, and read its keys. This needs the role root.",
 		Example: `{"url": "https://gitlab.com", "audience": "concord-prod"}`,
 	}
 	DeleteIssuer = Endpoint[None, Issuers]{

@@ -14,8 +14,9 @@ var (
 	}
 	RaiseLevel = Endpoint[LevelChange, Level]{
 		Method: http.MethodPut, Path: "/v1/cluster/level", Right: kv.ManageCluster,
-		Summary:     "Raise the feature level of the cluster.",
-		Description: "Programs with a lower level can then no longer be members. The change cannot be undone.",
+		Summary: "Raise the feature level of the cluster.",
+		Description: "Programs with a lower level can then no longer be members. The change cannot be undone. " +
+			"A level that the cluster has reached changes nothing.",
 	}
 )
 

@@ -61,7 +61,7 @@ type Token struct {
 	LeftMillis  *int64       `json:"left_ms" doc:"The remaining lifetime; null if it does not expire."`
 	LastUsed    string       `json:"last_used" doc:"The hour in which this member last received the token (RFC 3339); empty if never since the member started."`
 	Machine     string       `json:"machine,omitempty" doc:"The machine whose root token this is. Missing if the token was created below feature level 3."`
-	Creator     string       `json:"creator,omitempty" doc:"The user that has created the token, or token:NAME. Missing below feature level 3."`
+	Creator     string       `json:"creator,omitempty" doc:"The user that has created the token, or token:NAME. Missing if the token was created below feature level 3."`
 	Origin      string       `json:"origin,omitempty" doc:"The machine whose root token has created the token, directly or through other tokens."`
 	Limits      *TokenLimits `json:"limits,omitempty"`
 }

@@ -52,7 +52,7 @@ func TestFind(t *testing.T) {
 		"prefix, both arguments": {prefixed, prefixed, byKey},
 		"encoded values":         {wrapper{Node: n, suffix: "x"}, n, byKey},
 		"stated capabilities":    {declaring{prefixed}, declaring{prefixed}, "^$"},
-		"hidden methods":         {struct{ kv.Store }{n}, struct{ concord.Admin }{n}, " History MemberLevel Level "},
+		"hidden methods":         {struct{ kv.Store }{n}, struct{ concord.Admin }{n}, " History Level "},
 	} {
 		m := wiring.Find(c.store, c.cluster)
 		if got := strings.Join(m.Hidden, " "); !regexp.MustCompile(c.hidden).MatchString(got) {

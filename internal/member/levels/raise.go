@@ -22,8 +22,8 @@ type Raiser struct {
 	Pause, Timeout time.Duration
 	// CatchUp waits until the member has applied all committed entries.
 	CatchUp func(context.Context) error
-	// Propose must work despite a full disk, a quarantine and a conflict. Otherwise the cluster could
-	// not serve the requests with which an operator ends these states.
+	// Propose must work despite a full disk, a quarantine and a conflict. Otherwise the cluster
+	// could not serve the requests with which an operator ends these states.
 	Propose func(context.Context, func(dst []byte) []byte) error
 	// ReportOf returns the report of a member, or nil if it does not respond.
 	ReportOf func(context.Context, kv.Member) *kv.MemberReport
@@ -65,8 +65,8 @@ func (r *Raiser) attempt(ctx context.Context) error {
 	if err := checkRaise(r.Machine.Members(), r.askAll(ctx, outdated)); err != nil {
 		return err
 	}
-	// The entries keep their versions, which each member publishes after the raise. That is the first
-	// entry with a wall-clock time, from which the tokens of level 1 get their deadlines.
+	// The entries keep their versions, which each member publishes after the raise. That is the
+	// first entry with a wall-clock time, from which the tokens of level 1 get their deadlines.
 	if len(outdated) > 0 {
 		err := r.Propose(ctx, func(dst []byte) []byte { return machine.EncodeMemberLevels(dst, outdated, r.Level) })
 		if err != nil {

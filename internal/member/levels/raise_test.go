@@ -9,8 +9,8 @@ import (
 )
 
 func TestCheckRaise(t *testing.T) {
-	// Each word is a voter (v) or a learner (l). "?" marks an outdated entry of a silent member, and
-	// a version an outdated entry of a member that responds.
+	// Each word is a voter (v) or a learner (l). "?" marks an outdated entry of a silent member,
+	// and a version an outdated entry of a member that responds.
 	for cluster, want := range map[string]error{
 		"v v v":               nil,
 		"v v v?":              nil,

@@ -103,25 +103,6 @@ func TestCompletionNeedsStoredCommitsOfAMajority(t *testing.T) {
 	}
 }
 
-func TestChangeCompletesWithOlderLeader(t *testing.T) {
-	t.Parallel()
-	s, leader, followers := newIdleCluster(t, 3)
-	f := followers[0]
-	index := leader.appendChange(MemberChange{RemoveMember, followers[1].id})
-	heartbeat := &raftpb.Message{Type: raftpb.MsgHeartbeat.Enum(), From: &leader.id, To: &f.id, Term: new(f.core.state.Term)}
-	olderHeartbeat := Input{Kind: InputMessage, Peer: leader.id, Payload: encodeRaft(raftHeader{kind: wireHeartbeat}, heartbeat)}
-	s.runUntil("the follower has applied the change", func() bool { return f.core.state.Applied >= index })
-	f.step(olderHeartbeat)
-	if f.core.state.Complete >= index {
-		t.Error("the change is complete before the follower has stored its commit index")
-	}
-	s.runUntil("the follower has stored the commit index", func() bool { return f.core.writes.durableCommit >= index })
-	f.step(olderHeartbeat)
-	if got := f.core.state.Complete; got < index {
-		t.Errorf("the changes are complete up to %d, want %d", got, index)
-	}
-}
-
 // The other voter crashes before it learns of the commit. The old leader can only vote, so its log
 // must not be longer.
 func TestLeaderAppendsNothingAfterLosingItsVote(t *testing.T) {

@@ -30,9 +30,9 @@
 //  3. It is linked to the leader.
 //  4. It has stored all entries that were committed two election timeouts ago.
 //
-// For the leader itself, only the second rule applies. A pause of the leader's process counts toward
-// the age of a member's last message. If that message is then two election timeouts old, the member
-// works only from its next message on.
+// For the leader itself, only the second rule applies. A pause of the leader's process counts
+// toward the age of a member's last message. If that message is then two election timeouts old, the
+// member works only from its next message on.
 //
 // # Users of the result
 //

@@ -17,7 +17,8 @@ import (
 // entries must give the same state and hash as they did. Members of 0.8.0 also apply such entries.
 
 // ServingLevel is the lowest feature level at which a member serves clients. A cluster with a lower
-// level raises itself to it. The previous release must support it, so that an upgrade can be undone.
+// level raises itself to it. The previous release must support it, so that an upgrade can be
+// undone.
 const ServingLevel = Level5
 
 // ProgramLevel is the highest feature level that this program supports. All commands and formats

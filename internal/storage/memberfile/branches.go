@@ -110,8 +110,8 @@ func (b *Branches) Completed(self uint64, removed func(id uint64) bool) []Recove
 // branchesFile is the JSON format of branches.json.
 type branchesFile struct {
 	Branches
-	// Checksum is the CRC-32C of the file's bytes before this field, in hexadecimal. Stored files of
-	// releases up to 0.4.0 lack it.
+	// Checksum is the CRC-32C of the file's bytes before this field, in hexadecimal. Stored files
+	// of releases up to 0.4.0 lack it.
 	Checksum string `json:"checksum"`
 }
 

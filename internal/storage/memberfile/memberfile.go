@@ -64,8 +64,8 @@ type File struct {
 	// LogLost is set if a message from a leader has proved that the member's log lacks entries that
 	// the member had acknowledged. The flag stays set until the data is discarded or recovered.
 	LogLost bool `json:"lost,omitempty"`
-	// LossIsFinal is a copy of LogLost, set by Save. It is part of the stored format: releases up to
-	// 0.4.0 reject a file with it, and would otherwise let the member vote despite its lost log.
+	// LossIsFinal is a copy of LogLost, set by Save. It is part of the stored format: releases up
+	// to 0.4.0 reject a file with it, and would otherwise let the member vote despite its lost log.
 	LossIsFinal bool `json:"lost_final,omitempty"`
 	// HealedAt is when the member last discarded damaged data without an operator, in seconds
 	// since 1970.

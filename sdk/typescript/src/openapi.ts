@@ -115,7 +115,7 @@ export interface paths {
         get: operations["getClusterLeases"];
         /**
          * Change the settings for leases.
-         * @description Missing fields keep their values. The cluster needs feature level 3.
+         * @description Missing fields keep their values.
          *
          *     Requires the role root or concord:cluster.
          */
@@ -138,7 +138,7 @@ export interface paths {
         get: operations["getClusterLevel"];
         /**
          * Raise the feature level of the cluster.
-         * @description Programs with a lower level can then no longer be members. The change cannot be undone.
+         * @description Programs with a lower level can then no longer be members. The change cannot be undone. A level that the cluster has reached changes nothing.
          *
          *     Requires the role root or concord:cluster.
          */
@@ -277,7 +277,7 @@ export interface paths {
         put?: never;
         /**
          * Make a member a learner that the autopilot does not promote.
-         * @description Needs feature level 3. Rejected if the remaining voters would have no quorum.
+         * @description Rejected if the remaining voters would have no quorum.
          *
          *     Requires the role root or concord:cluster.
          */
@@ -411,7 +411,7 @@ export interface paths {
          * Store or change the backup schedule. Missing fields keep their value.
          * @description The first schedule starts with the settings of the members, or with the defaults.
          *     The member that receives the request tests the destination, and changes nothing if the
-         *     test fails. The other members test it afterwards. The cluster needs feature level 3.
+         *     test fails. The other members test it afterwards.
          *
          *     Requires the role root.
          */
@@ -474,7 +474,7 @@ export interface paths {
         head?: never;
         /**
          * Change the limits of an access token, or suspend or resume it.
-         * @description Missing fields keep their values. The cluster needs feature level 3.
+         * @description Missing fields keep their values.
          *
          *     Requires the role root or concord:auth.
          */
@@ -1011,7 +1011,7 @@ export interface paths {
             cookie?: never;
         };
         /**
-         * List the access tokens that have expired in the last week; at most 1,000, from feature level 4.
+         * List the access tokens that have expired in the last week; at most 1,000.
          * @description Requires the role root or concord:auth.
          */
         get: operations["getAuthExpiredTokens"];
@@ -1041,7 +1041,7 @@ export interface paths {
         options?: never;
         head?: never;
         /**
-         * Add or remove rules for secret keys. This needs feature level 4.
+         * Add or remove rules for secret keys.
          * @description Requires the role root or concord:cluster.
          */
         patch: operations["patchClusterSecretKeys"];
@@ -1218,7 +1218,7 @@ export interface paths {
         };
         get?: never;
         /**
-         * Add or replace an issuer, and read its keys. This needs the role root and feature level 4.
+         * Add or replace an issuer, and read its keys. This needs the role root.
          * @description Requires the role root or concord:auth.
          */
         put: operations["putAuthIssuersByName"];
@@ -1985,7 +1985,7 @@ export interface components {
             dead_after_ms: number;
             /**
              * Format: int64
-             * @description How long a learner may be unreachable before it is removed; missing below feature level 3.
+             * @description How long a learner may be unreachable before it is removed.
              */
             remove_after_ms?: number;
             /** @description The zone to which the leadership is transferred. */
@@ -2006,10 +2006,10 @@ export interface components {
             dead_after_ms?: number;
             /**
              * Format: int64
-             * @description How long a learner may be unreachable before it is removed. Needs feature level 3.
+             * @description How long a learner may be unreachable before it is removed.
              */
             remove_after_ms?: number;
-            /** @description The zone to which the leadership is transferred; empty for none. Needs feature level 3. */
+            /** @description The zone to which the leadership is transferred; empty for none. */
             leader_zone?: string;
         };
         Reads: {
@@ -2329,7 +2329,7 @@ export interface components {
             last_used: string;
             /** @description The machine whose root token this is. Missing if the token was created below feature level 3. */
             machine?: string;
-            /** @description The user that has created the token, or token:NAME. Missing below feature level 3. */
+            /** @description The user that has created the token, or token:NAME. Missing if the token was created below feature level 3. */
             creator?: string;
             /** @description The machine whose root token has created the token, directly or through other tokens. */
             origin?: string;
@@ -4049,7 +4049,7 @@ export interface components {
         at: string;
         /** @description Delete the key after this time, as in 30s, unless it is written again. */
         ttl: string;
-        /** @description Delete the key at this cluster time, which is the field expires of a read. The request also needs ttl with the time that remains, which applies below feature level 5. */
+        /** @description Delete the key at this cluster time, which is the field expires of a read. The request also needs ttl with the time that remains. */
         expires: number;
         /** @description Attach the key to the lease with this hexadecimal ID. */
         lease: string;
@@ -7298,7 +7298,7 @@ export interface operations {
             query?: {
                 /** @description Delete the key after this time, as in 30s, unless it is written again. */
                 ttl?: components["parameters"]["ttl"];
-                /** @description Delete the key at this cluster time, which is the field expires of a read. The request also needs ttl with the time that remains, which applies below feature level 5. */
+                /** @description Delete the key at this cluster time, which is the field expires of a read. The request also needs ttl with the time that remains. */
                 expires?: components["parameters"]["expires"];
                 /** @description Attach the key to the lease with this hexadecimal ID. */
                 lease?: components["parameters"]["lease"];
@@ -7492,7 +7492,7 @@ export interface operations {
                 key?: components["parameters"]["key"];
                 /** @description Delete the key after this time, as in 30s, unless it is written again. */
                 ttl?: components["parameters"]["ttl"];
-                /** @description Delete the key at this cluster time, which is the field expires of a read. The request also needs ttl with the time that remains, which applies below feature level 5. */
+                /** @description Delete the key at this cluster time, which is the field expires of a read. The request also needs ttl with the time that remains. */
                 expires?: components["parameters"]["expires"];
                 /** @description Attach the key to the lease with this hexadecimal ID. */
                 lease?: components["parameters"]["lease"];

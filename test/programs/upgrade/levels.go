@@ -70,8 +70,8 @@ func (t *upgradeTest) rollEtcd(ctx context.Context) error {
 	return t.whileWriting(ctx, func(ctx context.Context) error { return t.checkRaise(ctx, t.roundTrip) })
 }
 
-// rollWithAbsentVoter upgrades, downgrades and upgrades four of five voters while clients write. The
-// fifth returns afterwards, still with the released program.
+// rollWithAbsentVoter upgrades, downgrades and upgrades four of five voters while clients write.
+// The fifth returns afterwards, still with the released program.
 func (t *upgradeTest) rollWithAbsentVoter(ctx context.Context, name string) error {
 	if err := t.newCluster(name, 5); err != nil {
 		return err

@@ -14,8 +14,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
-// testMachines upgrades a cluster that 'init --start' and 'join' have formed at feature level 1. Its
-// tokens record neither their machine nor their creator, and its backups span the raise.
+// testMachines upgrades a cluster that 'init --start' and 'join' have formed at feature level 1.
+// Its tokens record neither their machine nor their creator, and its backups span the raise.
 func (t *upgradeTest) testMachines(ctx context.Context) error {
 	if err := t.newCluster("machines", 3); err != nil {
 		return err
