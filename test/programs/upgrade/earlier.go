@@ -39,20 +39,41 @@ func (t *upgradeTest) testEarlierRelease(ctx context.Context) error {
 	if err := t.Terminate(); err != nil {
 		return err
 	}
-	for _, m := range t.Members {
-		m.Program = t.Program
-	}
+	n1.Program, n2.Program = t.Program, t.Program
 	if err := errors.Join(n1.Start(), n2.Start()); err != nil {
 		return err
 	}
 	if err := errors.Join(awaitKey(ctx, t.Program, n1, "old"), awaitWrite(ctx, t.Program, n2, "new"), t.checkLevel(ctx, "5")); err != nil {
 		return err
 	}
+	if err := returnWithOldProgram(ctx, absent); err != nil {
+		return err
+	}
+	absent.Program = t.Program
 	if err := errors.Join(absent.Start(), awaitKey(ctx, t.Program, absent, "old"), awaitKey(ctx, t.Program, absent, "new")); err != nil {
 		return err
 	}
 	fmt.Println("the stopped cluster was upgraded, and its absent voter has followed")
 	return nil
+}
+
+// returnWithOldProgram starts a member that has missed the upgrade. Its program must stop because
+// of the feature level, or follow the cluster if it supports that level.
+func returnWithOldProgram(ctx context.Context, m *cluster.Member) error {
+	if err := m.Start(); err != nil {
+		return err
+	}
+	defer m.Kill()
+	return cluster.Retry(ctx, timeout, func(ctx context.Context) error {
+		if m.HasEnded() && strings.Contains(m.Output(), "level 5") {
+			fmt.Println("the old program of the absent voter has stopped at the raise")
+			return nil
+		}
+		if _, err := runAt(ctx, m.Program, m, "get", "new"); err != nil {
+			return fmt.Errorf("%w\n%s", err, m.Output())
+		}
+		return nil
+	})
 }
 
 // checkRefusal starts m with the new program while the other members run the released one. The
@@ -84,11 +105,12 @@ func (t *upgradeTest) checkRefusal(ctx context.Context, m *cluster.Member) error
 	return errors.Join(m.Start(), awaitKey(ctx, t.released, m, "old"))
 }
 
-// checksums returns a checksum of each file below dir, by path.
+// checksums returns a checksum of each file below dir, by path. It omits the lock file, which names
+// the last process.
 func checksums(dir string) (map[string]string, error) {
 	sums := map[string]string{}
 	err := filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
-		if err != nil || entry.IsDir() {
+		if err != nil || entry.IsDir() || entry.Name() == "LOCK" {
 			return err
 		}
 		data, err := os.ReadFile(path)

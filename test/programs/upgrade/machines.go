@@ -40,6 +40,11 @@ func (t *upgradeTest) testMachines(ctx context.Context) error {
 	if err := t.restoreAcrossRaise(ctx, backups, beforeRaise); err != nil {
 		return err
 	}
+	for _, name := range []string{"newer", "held"} {
+		if _, err := t.asRoot(ctx, ``, "token revoke "+name); err != nil {
+			return err
+		}
+	}
 	for _, step := range [][2]string{
 		{`3 of 3 voters`, "cluster status"},
 		{`(?s)Revoked its tokens: machine-n3\n.*do not record whether n3 has created them: join-`, "cluster remove n3"},
@@ -85,12 +90,17 @@ func (t *upgradeTest) setUpMachines(ctx context.Context, backups string) error {
 	return err
 }
 
-// restoreAcrossRaise restores the keys of feature level 1 with a token whose limit needs level 3.
+// restoreAcrossRaise restores the keys of feature level 1 with newer tokens, of which one is
+// suspended. Level 1 cannot store that.
 func (t *upgradeTest) restoreAcrossRaise(ctx context.Context, backups string, at time.Time) error {
-	if _, err := t.asRoot(ctx, ``, "token create --name newer --role root"); err != nil {
+	secret, err := t.asRoot(ctx, ``, "token create --name newer --role root")
+	if err != nil {
 		return err
 	}
-	if _, err := t.asRoot(ctx, ``, "token suspend newer"); err != nil {
+	if _, err := t.asRoot(ctx, ``, "token create --name held --role root"); err != nil {
+		return err
+	}
+	if _, err := t.asRoot(ctx, ``, "token suspend held"); err != nil {
 		return err
 	}
 	if err := t.putAndBackUp(ctx, backups, "bad"); err != nil {
@@ -111,9 +121,9 @@ func (t *upgradeTest) restoreAcrossRaise(ctx context.Context, backups string, at
 		return err
 	}
 	defer restored.Kill()
-	root := fmt.Sprintf(" --endpoints %s --token-file %s", restored.ClientAddr, filepath.Join(t.Members[0].DataDir, "keys", "token"))
+	root := " --endpoints " + restored.ClientAddr + " --token " + secret
 	_, keyErr := t.awaitOutput(ctx, `^good$`, "get k"+root)
-	_, tokenErr := t.awaitOutput(ctx, `newer .*suspended`, "token ls"+root)
+	_, tokenErr := t.awaitOutput(ctx, `held .*suspended`, "token ls"+root)
 	return errors.Join(keyErr, tokenErr)
 }
 
