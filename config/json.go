@@ -62,10 +62,8 @@ func checkExact(v reflect.Value, data []byte) error {
 	if !utf8.Valid(data) || textfile.UnpairedSurrogate(data) >= 0 {
 		return errors.New("the JSON contains a character that is incomplete or not in UTF-8")
 	}
-	var exact any
-	dec := json.NewDecoder(bytes.NewReader(data))
-	dec.UseNumber()
-	if err := dec.Decode(&exact); err != nil {
+	exact, err := decodeExact(data)
+	if err != nil {
 		return err
 	}
 	return checkDecoded(v, exact)
@@ -78,7 +76,7 @@ func checkDecoded(v reflect.Value, exact any) error {
 	for v.Kind() == reflect.Pointer || v.Kind() == reflect.Interface {
 		inInterface, v = v.Kind() == reflect.Interface, v.Elem()
 	}
-	if !v.IsValid() || decodesText(v.Type()) || reflect.PointerTo(v.Type()).Implements(reflect.TypeFor[json.Unmarshaler]()) {
+	if !v.IsValid() || decodesItself(v.Type()) {
 		return nil
 	}
 	switch exact := exact.(type) {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"reflect"
 	"strings"
 	"time"
 
@@ -19,9 +20,9 @@ import (
 // value, and Update creates the key.
 //
 // Update retains fields of a JSON object that T does not have, and also the lease and the expiry
-// time of the key; see [kv.Op.Expires]. If change returns an error, Update writes nothing and
-// returns this error. Update also writes nothing if change does not modify the value. It returns
-// the revision of the key.
+// time of the key; see [kv.Op.Expires]. It refuses to change a list whose elements have such
+// fields. If change returns an error, Update writes nothing and returns this error. Update also
+// writes nothing if change does not modify the value. It returns the revision of the key.
 func Update[T any](ctx context.Context, s kv.KV, key string, change func(*T) error) (kv.Revision, error) {
 	pause := retry.Backoff{First: time.Millisecond, Max: 100 * time.Millisecond}
 	for {
@@ -77,7 +78,16 @@ func changed[T any](key string, current *kv.KeyValue, change func(*T) error) ([]
 	if bytes.Equal(before, after) {
 		return nil, nil
 	}
-	return merge(withoutMark(current.Value), before, after), nil
+	stored := withoutMark(current.Value)
+	updated := merge(stored, before, after)
+	var original T // the callback has changed value
+	if err := decodeJSON(key, stored, &original); err != nil {
+		return nil, err
+	}
+	if err := checkLists(reflect.ValueOf(&original), stored, updated); err != nil {
+		return nil, invalidValue(key, reflect.TypeFor[T](), err)
+	}
+	return updated, nil
 }
 
 // merge applies an edit to a stored JSON value. The last two arguments are the application's Go

@@ -1,6 +1,10 @@
 package config_test
 
 import (
+	"encoding/json"
+	"fmt"
+	"strconv"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -8,6 +12,7 @@ import (
 	"github.com/concord-kv/concord/concordtest"
 	"github.com/concord-kv/concord/config"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/kv/kvtest"
 )
 
 // A key that is updated all the time expires on time, at the leader and at a follower.
@@ -41,4 +46,51 @@ func TestUpdateKeepsExpiry(t *testing.T) {
 			}
 		}
 	})
+}
+
+// A list is written as a whole, so a change must not delete the fields that the type lacks.
+func TestA10UpdateKeepsFieldsInLists(t *testing.T) {
+	type server struct {
+		Host  string            `json:"host"`
+		Port  int               `json:"port,omitempty"`
+		Tags  []struct{ A int } `json:"tags,omitempty"`
+		Extra json.RawMessage   `json:"extra,omitempty"`
+		Any   any               `json:"any,omitempty"`
+	}
+	type pool struct {
+		Name    string   `json:"name"`
+		Servers []server `json:"servers"`
+	}
+	add := func(p *pool) { p.Servers = append(p.Servers, server{Host: "b"}) }
+	for name, c := range map[string]struct {
+		servers string
+		change  func(*pool)
+		lost    string // empty if the update must succeed
+	}{
+		"unknown field":      {`[{"host":"a","password":"sesame"}]`, add, "password"},
+		"unknown zero field": {`[{"host":"a","drained":false}]`, add, "drained"},
+		"nested field":       {`[{"host":"a","tags":[{"A":1,"B":2}]}]`, add, "B"},
+		"changed element":    {`[{"host":"a","x":1}]`, func(p *pool) { p.Servers[0].Host = "c" }, "x"},
+		"another field":      {`[{"host":"a","x":1}]`, func(p *pool) { p.Name = "new" }, ""},
+		"emptied list":       {`[{"host":"a","x":1}]`, func(p *pool) { p.Servers = nil }, ""},
+		"known fields":       {`[{"HOST":"a","port":0,"extra":{"x":[1]},"any":{"y":[{"z":null}]}}]`, add, ""},
+	} {
+		ctx, s := t.Context(), kvtest.NewModel(kv.Limits{})
+		stored := `{"owner":"ops","servers":` + c.servers + `}`
+		if _, err := kv.Put(ctx, s, "pool", stored); err != nil {
+			t.Fatal(err)
+		}
+		_, err := config.Update(ctx, s, "pool", func(p *pool) error {
+			c.change(p)
+			return nil
+		})
+		k, _ := kv.Get(ctx, s, "pool", kv.Strong)
+		isUnchanged := string(k.Value) == stored
+		if c.lost == "" && (err != nil || isUnchanged) {
+			t.Errorf("%s: got the error %v and the value %s, want a change", name, err, k.Value)
+		}
+		if c.lost != "" && (!strings.Contains(fmt.Sprint(err), strconv.Quote(c.lost)) || !isUnchanged) {
+			t.Errorf("%s: got the error %v and the value %s, want a refusal that names %s", name, err, k.Value, c.lost)
+		}
+	}
 }
