@@ -79,7 +79,7 @@ func testLockWithLeaseOnSeveralMembers(t *testing.T) {
 	for _, b := range m {
 		b.expect("DELETE /v1/locks/l%20ü?lease=1", requestID(1), "", 200, `"released":true`)
 	}
-	for method, body := range map[string]string{"PUT": "2", "PATCH": "2", "DELETE": ""} {
+	for method, body := range map[string]string{"PUT": "2", "PATCH": "{}", "DELETE": ""} {
 		m[2].expect(method+" /v1/keys/k", fence, body, 409, "LOCK_LOST")
 	}
 	m[0].expect("POST /v1/locks/l%20ü?lease=1&wait=1m", "", "", 409, "LOCK_LOST")

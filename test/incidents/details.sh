@@ -24,7 +24,7 @@ incident_named_revocation() {
 patch_value() { http web /v1/keys/app/a -X PATCH -d '{"debug":true}'; }
 incident_patch_not_json() {
 	token web && c put app/a 'port: 2' && keep patch_value
-	details 'the value of the key "app/a" is not JSON'
+	details 'the value of the key "app/a" is not a JSON object'
 	expect client_errors 'token:web.*PATCH' 'the error that it receives' c put app/a '{"port":2}'
 	patch_value
 }

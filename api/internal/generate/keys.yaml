@@ -45,7 +45,7 @@ paths:
         Fields of the patch replace those of the value, and null removes a field. If the key
         does not exist, the patch is merged into an empty object. Concurrent patches lose no
         changes. The key retains its lease and its expiry time, unless the request sets ttl or lease.
-        Other patch formats, such as JSON Patch, receive the status 415.
+        The patch and the value must be objects. Other patches, such as a JSON Patch, receive the status 415.
       parameters:
         - {$ref: "#/components/parameters/ttl"}
         - {$ref: "#/components/parameters/lease"}

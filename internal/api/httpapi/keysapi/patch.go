@@ -68,9 +68,7 @@ func readPatch(w http.ResponseWriter, r *httpapi.Request) ([]byte, error) {
 	case "", mergePatchType, "application/json", "text/plain", "application/x-www-form-urlencoded":
 		// The last type is curl's default.
 	default:
-		w.Header().Set("Accept-Patch", mergePatchType) // RFC 5789, section 2.2
-		return nil, kv.WithNextStep(fmt.Errorf("%w: PATCH with the type %.80q; nothing was done", wire.ErrUnsupportedMedia, kind),
-			"send a JSON merge patch (RFC 7396) with Content-Type: "+mergePatchType)
+		return nil, refusePatch(w, fmt.Sprintf("PATCH with the type %.80q", kind))
 	}
 	change, err := r.ReadBody()
 	if err != nil {
@@ -79,8 +77,21 @@ func readPatch(w http.ResponseWriter, r *httpapi.Request) ([]byte, error) {
 	if change, err = httpapi.JSONText(change); err != nil {
 		return nil, kv.WithNextStep(fmt.Errorf("%w; nothing was done", err), `send the fields to change, as in {"port": 8080, "old": null}`)
 	}
+	// By RFC 7396, anything else replaces the whole value. But it is probably a JSON Patch.
+	if !isObject(change) {
+		return nil, refusePatch(w, "the patch is not a JSON object")
+	}
 	return change, nil
 }
+
+func refusePatch(w http.ResponseWriter, reason string) error {
+	w.Header().Set("Accept-Patch", mergePatchType) // RFC 5789, section 2.2
+	return kv.WithNextStep(fmt.Errorf("%w: %s; nothing was done", wire.ErrUnsupportedMedia, reason),
+		"send a JSON merge patch (RFC 7396) with Content-Type: "+mergePatchType+", or replace the value with PUT")
+}
+
+// isObject reports whether valid JSON is an object.
+func isObject(text []byte) bool { return bytes.HasPrefix(bytes.TrimSpace(text), []byte("{")) }
 
 // mergeMemory estimates the bytes needed to merge a JSON patch into the value of k, which may be
 // nil. The estimate includes an overhead per JSON field.
@@ -97,8 +108,8 @@ func merged(op *kv.Op, p *httpapi.Params, k *kv.KeyValue, clock clusterclock.Rea
 	var old []byte
 	if k != nil {
 		old = bytes.TrimPrefix(k.Value, []byte("\uFEFF"))
-		if !deepjson.Valid(old) {
-			return kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "the value of the key %s is not JSON; nothing was done", shown(k.Key)),
+		if !deepjson.Valid(old) || !isObject(old) {
+			return kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "the value of the key %s is not a JSON object; nothing was done", shown(k.Key)),
 				"replace the value with PUT")
 		}
 		if !p.Has("ttl") && !p.Has("lease") {

@@ -30,11 +30,15 @@ func TestPatch(t *testing.T) {
 		{"PATCH /v1/keys/a", "", `{y:1}`, 400, "not valid JSON", ""},
 		{"PATCH /v1/keys/a", "", ``, 400, "not valid JSON", ""},
 		{"PUT /v1/keys/c", "", "text", 201, `{"revision":4}` + "\n", ""},
-		{"PATCH /v1/keys/c", "", `{"y":1}`, 409, "is not JSON", ""},
+		{"PATCH /v1/keys/c", "", `{"y":1}`, 409, "is not a JSON object", ""},
 		{"PUT /v1/keys/d?ttl=1h", "", "{}", 201, `{"revision":5}` + "\n", ""},
 		{"PATCH /v1/keys/d", "", `{"y":1}`, 200, `{"revision":6}` + "\n", ""},
 		{"PUT /v1/keys/e", "", `{"x":1, "\ud800":1}`, 201, `{"revision":7}` + "\n", ""},
 		{"PATCH /v1/keys/e", "", `{"y":1}`, 409, "not valid Unicode", ""},
+		{"PATCH /v1/keys/a", "Content-Type: application/json", `[{"op":"replace","path":"/y","value":3}]`, 415, "not a JSON object", ""},
+		{"PATCH /v1/keys/a", "", `null`, 415, "not a JSON object", ""},
+		{"PUT /v1/keys/list", "", `[1, 2]`, 201, `{"revision":8}` + "\n", ""},
+		{"PATCH /v1/keys/list", "", `{"y":1}`, 409, "is not a JSON object", ""},
 	})
 	if k, err := m.node.Get(t.Context(), "d", kv.Strong); err != nil || k.Expires == 0 {
 		t.Errorf("got %+v and %v, want a key that retains its TTL", k, err)
