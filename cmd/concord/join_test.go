@@ -208,7 +208,7 @@ func TestProfileSelection(t *testing.T) {
 	s.run(0, "", "", "put", "app/a", "1")
 	s.run(6, "profile prod: .*permission.*add --profile prod and --token-file", "", "put", "other", "1")
 	s.run(6, "", "", "cluster", "invite")
-	n1.root(0, "profile .*n1: .*all keys", "token", "create", "--prefix", "", "--allow", "read")
+	n1.root(0, "profile .*n1: .*all keys", "token", "create", "--all", "--allow", "read")
 
 	dev.start([]string{"dev", "--nodes", "1", "--port", "0"}).await(`Warning: commands without --endpoints use a profile \(prod\)`)
 	addr, err := dev.process.WaitFor(clientAddrPattern)

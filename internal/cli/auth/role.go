@@ -133,17 +133,38 @@ func confirmRoleDeletion(ctx context.Context, env *cmdutil.Env, c *client.Client
 	return env.Confirm(ctx, "take the role "+role+" from "+cmdutil.NameList(holders))
 }
 
+// grantedRange returns the keys of a new permission. args contains KEY, unless all is true.
+func grantedRange(flags *cmdutil.RangeFlags, args []string, all bool) (key, end []byte, err error) {
+	isRange := flags.Prefix || flags.FromKey || flags.To != ""
+	switch {
+	case len(args) == 0 && flags.To == "":
+		return cmdutil.KeyRange(nil, nil, true, false)
+	case len(args) == 0, all && args[0] != "":
+		return nil, nil, usererr.Usagef("--all selects all keys, and cannot be combined with KEY or --to; nothing was granted")
+	case args[0] == "" && isRange && !all:
+		return nil, nil, cmdutil.ErrEmptyGrant
+	}
+	return flags.Range(args)
+}
+
 func newRoleGrantCommand(std cmdutil.Streams) *cobra.Command {
 	env := cmdutil.NewEnv(std)
 	var flags cmdutil.RangeFlags
+	var all bool
 	cmd := &cobra.Command{
 		Use: "grant ROLE read|write|readwrite KEY", Short: "Grant a role the permission to read or write keys",
-		Long:        "Grant a role the permission to read or write a key, or several keys.",
-		Example:     "  concord role grant web read --prefix config/\n  concord role grant web readwrite sessions/a --to sessions/f",
-		Args:        cobra.RangeArgs(3, 4),
+		Long:    "Grant a role the permission to read or write a key, or several keys.",
+		Example: "  concord role grant web read --prefix config/\n  concord role grant web readwrite sessions/a --to sessions/f",
+		Args: func(cmd *cobra.Command, args []string) error {
+			if all && len(args) == 2 {
+				return nil
+			}
+			return cobra.RangeArgs(3, 4)(cmd, args)
+		},
 		Annotations: cmdutil.Properties(cmdutil.Writes),
 	}
 	flags.AddFlags(cmd)
+	cmd.Flags().BoolVar(&all, "all", false, "grant access to all keys; permits an empty KEY")
 	env.AddYesFlag(cmd.Flags())
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
 		p := kv.Permission{}
@@ -154,14 +175,15 @@ func newRoleGrantCommand(std cmdutil.Streams) *cobra.Command {
 			}
 		}
 		var err error
-		if p.Key, p.End, err = flags.Range(args[2:]); err != nil {
+		if p.Key, p.End, err = grantedRange(&flags, args[2:], all); err != nil {
 			return err
 		}
 		warnAboutPatterns(env, p)
-		if flags.Prefix && args[2] == "" {
-			err = env.Confirm(ctx, cmdutil.EmptyPrefixGrant)
+		grant := fmt.Sprintf("grant %s access to %s", p.Access, cmdutil.RangeText(p.Key, p.End))
+		if all {
+			err = env.Confirm(ctx, grant)
 		} else if len(p.End) > 0 {
-			_, err = fmt.Fprintf(env.Err, "grant %s access to %s\n", p.Access, cmdutil.RangeText(p.Key, p.End))
+			_, err = fmt.Fprintln(env.Err, grant)
 		}
 		if err != nil {
 			return err

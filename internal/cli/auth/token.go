@@ -42,7 +42,7 @@ type tokenOptions struct {
 	prefixes, keys []string
 	allow          string
 	ttl            flagvalue.TTL
-	login          bool
+	all, login     bool
 }
 
 func newTokenCreateCommand(std cmdutil.Streams) *cobra.Command {
@@ -67,9 +67,10 @@ func newTokenCreateCommand(std cmdutil.Streams) *cobra.Command {
 	flags.StringArrayVar(&opts.prefixes, "prefix", nil, "permit access to all keys that start with this prefix, see --allow; can be repeated")
 	flagvalue.OnEmpty(flags, flagvalue.Accept, "prefix")
 	flags.StringArrayVar(&opts.keys, "key", nil, "permit access to this key, see --allow; can be repeated")
+	flags.BoolVar(&opts.all, "all", false, "permit access to all keys, see --allow")
 	flags.StringVar(&opts.allow, "allow", "",
-		"access to all keys of --prefix and --key: read, write or readwrite; for different kinds of access, use --role")
-	flagvalue.WarnIfReplaced(flags.Lookup("allow"), std.Err)
+		"access to the keys of --prefix, --key and --all: read, write or readwrite; for different kinds of access, use --role")
+	cmdutil.RejectRepeated(flags, "allow")
 	flags.BoolVar(&opts.login, "login", false, "print a code for 'concord login', which also contains the addresses of the cluster")
 	env.AddYesFlag(flags)
 	flags.Var(&opts.ttl, "ttl", "time until the token expires, for example 30m or 720h; 0 means never")
@@ -81,8 +82,12 @@ func newTokenCreateCommand(std cmdutil.Streams) *cobra.Command {
 func (o *tokenOptions) request() (r kv.NewAccessToken, err error) {
 	access := map[string]kv.Access{"read": kv.ReadAccess, "write": kv.WriteAccess, "readwrite": kv.ReadWriteAccess}
 	allowed, known := access[o.allow]
-	hasKeys := len(o.prefixes)+len(o.keys) > 0
+	hasKeys := len(o.prefixes)+len(o.keys) > 0 || o.all
 	switch {
+	case slices.Contains(o.prefixes, "") && !o.all:
+		return r, cmdutil.ErrEmptyGrant
+	case o.all && strings.Join(slices.Concat(o.prefixes, o.keys), "") != "":
+		return r, usererr.Usagef("--all cannot be combined with --prefix or --key")
 	case o.allow != "" && !known:
 		return r, usererr.Usagef("invalid value %q for --allow: must be read, write or readwrite", o.allow)
 	case o.allow != "" && !hasKeys:
@@ -100,7 +105,11 @@ func (o *tokenOptions) request() (r kv.NewAccessToken, err error) {
 			return r, err
 		}
 	}
-	for _, prefix := range o.prefixes {
+	prefixes := o.prefixes
+	if o.all {
+		prefixes = []string{""}
+	}
+	for _, prefix := range prefixes {
 		key, end, err := cmdutil.KeyRange([]byte(prefix), nil, true, false)
 		if err != nil {
 			return r, err
@@ -109,7 +118,7 @@ func (o *tokenOptions) request() (r kv.NewAccessToken, err error) {
 	}
 	for _, key := range o.keys {
 		if key == "" {
-			return r, usererr.Usagef("invalid value for --key: it is empty; --prefix '' selects all keys")
+			return r, usererr.Usagef("invalid value for --key: it is empty")
 		}
 		r.Permissions = append(r.Permissions, kv.Permission{Access: allowed, Key: []byte(key)})
 	}
@@ -124,13 +133,13 @@ func runTokenCreate(ctx context.Context, env *cmdutil.Env, opts *tokenOptions) e
 		return err
 	}
 	warnAboutPatterns(env, request.Permissions...)
-	if slices.Contains(opts.prefixes, "") {
-		if err := env.Confirm(ctx, cmdutil.EmptyPrefixGrant); err != nil {
+	grant := "grant " + rightsText(request.Roles, request.Permissions)
+	if opts.all {
+		if err := env.Confirm(ctx, grant); err != nil {
 			return err
 		}
-	}
-	if env.Format != "json" {
-		fmt.Fprintf(env.Err, "grant %s\n", rightsText(request.Roles, request.Permissions))
+	} else if env.Format != "json" {
+		fmt.Fprintln(env.Err, grant)
 	}
 	secret := kv.NewSecretToken()
 	if request.ID, err = kv.ParseSecretToken(secret); err != nil {

@@ -24,13 +24,11 @@ type RangeFlags struct {
 	To              string
 
 	Flags *pflag.FlagSet // of the command
-
-	command *cobra.Command
 }
 
 // AddFlags adds --prefix, --from-key and --to to cmd.
 func (f *RangeFlags) AddFlags(cmd *cobra.Command) {
-	f.command, f.Flags = cmd, cmd.Flags()
+	f.Flags = cmd.Flags()
 	f.Flags.BoolVar(&f.Prefix, "prefix", false, "select all keys that start with KEY")
 	f.Flags.BoolVar(&f.FromKey, "from-key", false, "select KEY and all keys after it")
 	f.Flags.StringVar(&f.To, "to", "", "select all keys from KEY up to this key, which is not included")
@@ -38,32 +36,23 @@ func (f *RangeFlags) AddFlags(cmd *cobra.Command) {
 }
 
 // Range returns the fields Key and End of the [kv.Range] that the flags and args select. args
-// contains the last arguments of the command: KEY, and optionally END.
+// contains the last arguments of the command, which start with KEY.
 func (f *RangeFlags) Range(args []string) (key, end []byte, err error) {
 	if err := CheckKeys(f.Flags, f.Flags.NArg()-len(args), f.Flags.NArg()); err != nil {
 		return nil, nil, err
 	}
-	to := f.To
-	switch {
-	case len(args) == 2 && to != "":
-		return nil, nil, usererr.Usagef("END and --to cannot be combined")
-	case len(args) == 2 && args[1] == "":
-		return nil, nil, CheckNotEmpty("END", args[1:])
-	case len(args) == 2:
-		to = args[1]
+	if len(args) > 1 { // etcdctl takes it for the end of a range, and users of other tools for a second key
+		first, second := output.Printable([]byte(args[0])), output.Printable([]byte(args[1]))
+		return nil, nil, usererr.Usage(fmt.Errorf("%s could be a second key, or the end of a range; nothing was done", second),
+			fmt.Sprintf("Specify one key at a time. For all keys from %s up to, but without, %s, write --to before it.", first, second))
 	}
 	if err := CheckKey("value of --to", f.To); err != nil {
 		return nil, nil, err
 	}
-	if to != "" {
-		end = []byte(to)
+	if f.To != "" {
+		end = []byte(f.To)
 	}
-	key, end, err = KeyRange([]byte(args[0]), end, f.Prefix, f.FromKey)
-	if err == nil && len(args) == 2 { // as in etcdctl; users of other tools expect a second key
-		fmt.Fprintf(f.command.ErrOrStderr(), "note: %[2]s is the end of a range, not a second key: this selects all keys from %[1]s "+
-			"up to, but without, %[2]s; write --to if you mean that\n", output.Printable([]byte(args[0])), output.Printable(end))
-	}
-	return key, end, err
+	return KeyRange([]byte(args[0]), end, f.Prefix, f.FromKey)
 }
 
 // RangeToDelete is like [RangeFlags.Range], but rejects an empty prefix unless the user gave --all.
@@ -72,7 +61,7 @@ func (f *RangeFlags) RangeToDelete(args []string, all bool) (key, end []byte, er
 	switch {
 	case f.Prefix && args[0] == "" && !all:
 		return nil, nil, ErrEmptyPrefix
-	case (len(args) == 2 || f.To != "") && args[0] == "" && !all:
+	case f.To != "" && args[0] == "" && !all:
 		return nil, nil, usererr.Usage(errors.New("an empty KEY selects all keys up to END; nothing was deleted"), emptyPrefixHint)
 	case all && !f.Prefix && args[0] != "":
 		return nil, nil, usererr.Usagef("--all cannot be combined with KEY; nothing was deleted")
@@ -88,8 +77,11 @@ var ErrEmptyPrefix = usererr.Usage(
 
 const emptyPrefixHint = "Check that the variable in the command is set. To delete all keys, specify --all."
 
-// EmptyPrefixGrant is the warning before a permission for all keys is granted.
-const EmptyPrefixGrant = "warning: an empty --prefix grants access to all keys"
+// ErrEmptyGrant rejects a permission that starts at an empty key, as from an unset variable.
+var ErrEmptyGrant = usererr.Usage(
+	errors.New("an empty prefix or KEY would grant access from the first key on; nothing was granted"),
+	"Check that the variable in the command is set. To grant access to all keys, specify --all.",
+)
 
 // KeyRange converts KEY and END and the flags --prefix and --from-key to the Key and End of a
 // [kv.Range]. An empty key with one of these flags selects all keys.
@@ -101,7 +93,7 @@ func KeyRange(key, end []byte, prefix, fromKey bool) (first, last []byte, err er
 		}
 	}
 	if selections > 1 {
-		return nil, nil, usererr.Usagef("END, --to, --prefix and --from-key cannot be combined")
+		return nil, nil, usererr.Usagef("--to, --prefix and --from-key cannot be combined")
 	}
 	switch {
 	case len(end) > 0 && string(end) != "\x00" && bytes.Compare(end, key) <= 0:

@@ -31,7 +31,6 @@ func NewDelCommand(std cmdutil.Streams) *cobra.Command {
 		Use: "del KEY", Short: "Delete a key, or several keys", SuggestFor: []string{"delete", "remove", "rm"},
 		Long: "Delete a key, or several keys, and print the number of deleted keys. If no key was\n" +
 			"deleted, the exit code is 3.\n\n" +
-			"As in etcdctl, a second argument has the meaning of --to. It is not a second key.\n" +
 			"On a terminal, the command displays the first keys and asks before it deletes several.",
 		Example: "  concord del greeting\n  concord del --prefix svc/old/\n  concord del svc/a --to svc/f",
 		Args: func(cmd *cobra.Command, args []string) error {

@@ -44,7 +44,7 @@ func NewGetCommand(std cmdutil.Streams) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "get KEY", Short: "Print a key, or several keys", SuggestFor: []string{"read", "cat"},
 		Long: "Print the value of a key, or several keys. If KEY does not exist, the exit code is 3.\n\n" +
-			"As in etcdctl, a second argument has the meaning of --to. For a list of keys, use --keys.",
+			"For a list of keys, use --keys.",
 		Example: "  concord get greeting\n  concord get --prefix svc/ -o json\n  concord get svc/a --to svc/f\n" +
 			"  concord get --keys db/host db/port db/user\n" +
 			"  concord get greeting --rev 7\n  concord get greeting --at 5m\n  concord get logo -o raw > logo.png",

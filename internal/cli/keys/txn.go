@@ -76,7 +76,7 @@ func runTxn(ctx context.Context, env *cmdutil.Env, lock *withlock.Condition, arg
 	if err != nil {
 		return fmt.Errorf("read the transaction: %w", err)
 	}
-	t, err := parseTxn(textfile.Decode(text), env.Err)
+	t, err := parseTxn(textfile.Decode(text))
 	if err != nil {
 		hint := "'concord txn --help' describes the format."
 		if own := usererr.UsageHint(err); own != "" {

@@ -16,9 +16,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// parseTxn parses a transaction in the format that txnHelp describes. It writes remarks about
-// valid lines to notes.
-func parseTxn(text string, notes io.Writer) (kv.Txn, error) {
+// parseTxn parses a transaction in the format that txnHelp describes.
+func parseTxn(text string) (kv.Txn, error) {
 	var t kv.Txn
 	block, lines := 0, 0 // a blank line ends a block; lines counts the lines of the current block, including comments
 	doubled := 0         // the line that ended the second block, if that block has no lines
@@ -36,7 +35,7 @@ func parseTxn(text string, notes io.Writer) (kv.Txn, error) {
 			return t, fmt.Errorf("line %d: after a second blank line, %q would run only if the comparisons are false; "+
 				"delete the blank line, or write a comment between the two blank lines", doubled, line)
 		default:
-			if err := parseTxnLine(&t, block, line, notes); err != nil {
+			if err := parseTxnLine(&t, block, line); err != nil {
 				return t, fmt.Errorf("line %d: %w", n+1, err)
 			}
 		}
@@ -47,7 +46,7 @@ func parseTxn(text string, notes io.Writer) (kv.Txn, error) {
 	return t, nil
 }
 
-func parseTxnLine(t *kv.Txn, block int, line string, notes io.Writer) error {
+func parseTxnLine(t *kv.Txn, block int, line string) error {
 	switch block {
 	case 0:
 		c, err := parseCompare(line)
@@ -57,7 +56,7 @@ func parseTxnLine(t *kv.Txn, block int, line string, notes io.Writer) error {
 		t.Compare = append(t.Compare, c)
 		return nil
 	case 1, 2:
-		op, err := parseOp(line, notes)
+		op, err := parseOp(line)
 		if err != nil {
 			return err
 		}
@@ -155,7 +154,7 @@ func compareOperand(c kv.Compare, text string) (kv.Compare, error) {
 	return c, nil
 }
 
-func parseOp(line string, notes io.Writer) (kv.Op, error) {
+func parseOp(line string) (kv.Op, error) {
 	words, err := splitWords(line)
 	if err != nil {
 		return kv.Op{}, err
@@ -165,7 +164,6 @@ func parseOp(line string, notes io.Writer) (kv.Op, error) {
 	var lease string
 	var expiry flagvalue.TTL
 	cmd := &cobra.Command{Use: words[0]}
-	cmd.SetErr(notes)
 	flags := cmd.Flags()
 	flags.SetOutput(io.Discard)
 	switch words[0] {

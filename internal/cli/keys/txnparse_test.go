@@ -1,7 +1,6 @@
 package keys
 
 import (
-	"io"
 	"strconv"
 	"strings"
 	"testing"
@@ -22,12 +21,12 @@ lease("k") = "a1"
 
 put k "v \"1\"" --ttl 30s
 put 'a b' '' --lease a1
-del k l
+del k --to l
 del "" --prefix --all
 get --prefix p
 
 get k
-`, io.Discard)
+`)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -55,37 +54,38 @@ get k
 
 func TestParseTxnErrors(t *testing.T) {
 	for text, want := range map[string]string{
-		"":                      "is empty",
-		"\n\n\n":                "is empty",
-		"mod k = 1":             `must be like mod("key") = "17"`,
-		`mod("k" = 1`:           "invalid comparison",
-		`mod("k) = 1`:           "invalid comparison",
-		`mod("k") 1`:            "invalid comparison",
-		`mod("k") =`:            "requires one value",
-		`mod("k") = 1 2`:        "requires one value",
-		`mod("k") = "1`:         "missing closing double quote",
-		`mod("k") = x`:          "invalid number",
-		`size("k") = 1`:         "must be value, version, create, mod or lease",
-		"\nput k":               "line 2: put requires KEY VALUE",
-		"\nput k v w":           "quote a value with spaces",
-		"\nput k 'v":            "missing closing single quote",
-		"\nput k \"v":           "missing closing double quote",
-		"\nput k \"a\"\"b\"":    "missing space",
-		"\nput k v --ttl soon":  "ttl",
-		"\nput k v --lease zz":  "hexadecimal",
-		"\nget":                 "get requires one KEY",
-		"\nget a b --prefix":    "cannot be combined",
-		"\nget a --limit 3":     "unknown flag",
-		"\ndo k":                "must be put, get or del",
-		"\nget a\n\nget b\n\nx": "line 6:",
-		"\ndel a –prefix":       `"–prefix": it starts with the dash – (U+2013)`,
-		"\ndel a -- b c":        "not 3 words",
-		"\ndel '' --prefix":     "an empty prefix matches all keys",
-		"\nput “a” b":           "typographic quote “",
-		"mod(“k”) = 0\n\nget k": "typographic quote “",
-		"c(k) = 0\n\n\nput k v": `line 3: after a second blank line, "put k v" would run only if the comparisons are false`,
+		"":                        "is empty",
+		"\n\n\n":                  "is empty",
+		"mod k = 1":               `must be like mod("key") = "17"`,
+		`mod("k" = 1`:             "invalid comparison",
+		`mod("k) = 1`:             "invalid comparison",
+		`mod("k") 1`:              "invalid comparison",
+		`mod("k") =`:              "requires one value",
+		`mod("k") = 1 2`:          "requires one value",
+		`mod("k") = "1`:           "missing closing double quote",
+		`mod("k") = x`:            "invalid number",
+		`size("k") = 1`:           "must be value, version, create, mod or lease",
+		"\nput k":                 "line 2: put requires KEY VALUE",
+		"\nput k v w":             "quote a value with spaces",
+		"\nput k 'v":              "missing closing single quote",
+		"\nput k \"v":             "missing closing double quote",
+		"\nput k \"a\"\"b\"":      "missing space",
+		"\nput k v --ttl soon":    "ttl",
+		"\nput k v --lease zz":    "hexadecimal",
+		"\nget":                   "get requires one KEY",
+		"\nget a --to b --prefix": "cannot be combined",
+		"\nget a --limit 3":       "unknown flag",
+		"\ndo k":                  "must be put, get or del",
+		"\nget a\n\nget b\n\nx":   "line 6:",
+		"\ndel a –prefix":         `"–prefix": it starts with the dash – (U+2013)`,
+		"\ndel a -- b c":          "not 3 words",
+		"\ndel a b":               "b could be a second key",
+		"\ndel '' --prefix":       "an empty prefix matches all keys",
+		"\nput “a” b":             "typographic quote “",
+		"mod(“k”) = 0\n\nget k":   "typographic quote “",
+		"c(k) = 0\n\n\nput k v":   `line 3: after a second blank line, "put k v" would run only if the comparisons are false`,
 	} {
-		_, err := parseTxn(text, io.Discard)
+		_, err := parseTxn(text)
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("transaction %q: error %v, want %q", text, err, want)
 		}
@@ -93,7 +93,7 @@ func TestParseTxnErrors(t *testing.T) {
 }
 
 func TestParseTxnEmptyBlock(t *testing.T) {
-	got, err := parseTxn("mod(\"–k\") = 0\n\n# nothing\n\nput -- –k –v\nput k “v”\n", io.Discard)
+	got, err := parseTxn("mod(\"–k\") = 0\n\n# nothing\n\nput -- –k –v\nput k “v”\n")
 	want := kv.Txn{
 		Compare: []kv.Compare{{Key: []byte("–k"), Target: kv.CompareMod, Relation: kv.Equal}},
 		Failure: []kv.Op{{Kind: kv.OpPut, Key: []byte("–k"), Value: []byte("–v")}, {Kind: kv.OpPut, Key: []byte("k"), Value: []byte("“v”")}},
@@ -111,7 +111,7 @@ func FuzzParseTxn(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		txn, err := parseTxn(text, io.Discard)
+		txn, err := parseTxn(text)
 		if err != nil {
 			if strings.TrimSpace(err.Error()) == "" {
 				t.Errorf("transaction %q: empty error text", text)
