@@ -14,11 +14,11 @@ import (
 
 // Each flag with one text value must be in one of these lists, as "FLAG" or as "COMMAND --FLAG".
 var (
-	acceptOneValue = strings.Split("archive,add-prefix,key,author,prefix,to,compare,where,until,with-lock,apply --name,file,files,dir,data-dir,config,join-file,secret-file,"+
+	acceptOneValue = strings.Split("allow,archive,add-prefix,key,author,prefix,to,compare,where,until,with-lock,apply --name,file,files,dir,data-dir,config,join-file,secret-file,"+
 		"root-token-file,token-file,tls-ca,tls-cert,tls-key,tls-client-ca,peer-tls-ca,peer-tls-cert,peer-tls-key,"+
 		"jwt-source,issuer,audience,issuer-ca,keys-url,series,after,position-file,backup-to,cluster-id,s3-ca,s3-credentials,etcd-cacert,etcd-cert,etcd-key,profile,restore,cache,schema,ready,in-turn,concord run --check,template --check,template --reload", ",")
 	combineValues = []string{"apply --file", "run --prefix"}
-	useLastValue  = strings.Fields(`address allow at auth-token check client-addr cluster consistency dns-addr from endpoints
+	useLastValue  = strings.Fields(`address at auth-token check client-addr cluster consistency dns-addr from endpoints
 		endpoint-order env zone leader-zone
 		compare-user etcd-user exec format gossip-addr id log-format log-level memory-limit metrics-addr metrics-endpoint metrics-protocol name
 		mode message on-lost order output owner peer-addr rate-limit s3-endpoint s3-region secret separator signal sort tls-min-version tls-server-name token trace-endpoint
