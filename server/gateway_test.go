@@ -52,8 +52,8 @@ func TestGateway(t *testing.T) {
 		{"/v3/lock/unlock", `{"key":"bA=="}`, 200, `{"header":{"cluster_id":"1","member_id":"1","revision":"2"}}`},
 		{"/v3/election/leader", `{"name":"bA=="}`, 500, `{"code":2,"message":"election: no leader"}`},
 		// Concord's fields are accepted, and returned on request.
-		{"/v3/kv/put", `{"key":"YQ==","ttl_ms":"60000","wanted":true}`, 200, `{"header":{"cluster_id":"1","member_id":"1","revision":"3"}}`},
-		{"/v3/kv/range", `{"key":"YQ==","wanted":true}`, 200, `{"header":{"cluster_id":"1","member_id":"1","revision":"3"},"kvs":[{"key":"YQ==","create_revision":"2","mod_revision":"3","version":"2","expires_ms":"60000"}],"count":"1"}`},
+		{"/v3/kv/put", `{"key":"YQ==","ttl_ms":"60000","wanted":true}`, 200, `{"header":{"accepts_expires":true,"cluster_id":"1","member_id":"1","revision":"3"}}`},
+		{"/v3/kv/range", `{"key":"YQ==","wanted":true}`, 200, `{"header":{"accepts_expires":true,"cluster_id":"1","member_id":"1","revision":"3"},"kvs":[{"key":"YQ==","create_revision":"2","mod_revision":"3","version":"2","expires_ms":"60000"}],"count":"1"}`},
 		{"/v3/nothing", `{}`, 404, `{"code":5,"message":"Not Found"}`},
 	} {
 		code, text := post(t, base, c.path, c.body)

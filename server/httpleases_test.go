@@ -65,7 +65,7 @@ func testLockWithLeaseOnSeveralMembers(t *testing.T) {
 		t.Errorf("coord.Acquire: got %v, want %v", err, coord.ErrHeld)
 	}
 	fence := "Concord-Fence: " + first.Fence
-	m[2].expect("PUT /v1/keys/k", fence, "1", 201, "")
+	m[2].expect("PUT /v1/keys/k", fence, "{}", 201, "")
 	m[2].expect("PUT /v1/keys/k", fence+"\nIf-None-Match: *", "1", 412, "CONDITION_FAILED")
 	m[2].expect("POST /v1/locks/l%20ü?lease=1&shared", "", "", 409, "another number of holders")
 	m[0].expect("POST /v1/locks/l%20ü?lease=3", "", "", 409, "LOCK_HELD")

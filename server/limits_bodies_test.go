@@ -86,7 +86,7 @@ func TestElementsOfJSONBodies(t *testing.T) {
 func TestDepthOfRequests(t *testing.T) {
 	serveVirtually(t, func(t *testing.T, p *memberServer) {
 		for depth, want := range map[int]int{128: http.StatusCreated, 129: http.StatusBadRequest} {
-			body := strings.Repeat("[", depth) + strings.Repeat("]", depth)
+			body := `{"a":` + strings.Repeat("[", depth-1) + strings.Repeat("]", depth-1) + "}"
 			if status, text := p.exchange(t.Context(), http.MethodPatch, "/v1/keys/a", strings.NewReader(body)); status != want {
 				t.Errorf("a patch of %d levels: %d %s", depth, status, text)
 			}
