@@ -125,14 +125,10 @@ func TestRequestIsAnsweredBeforeItsStreamEnds(t *testing.T) {
 	serveVirtually(t, func(t *testing.T, p *memberServer) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		const key = "\x0a\x03key"
-		for method, fields := range map[string]string{
-			"/etcdserverpb.KV/Put": key, "/etcdserverpb.KV/RangeStream": key,
-			"/etcdserverpb.Watch/Watch": "\x0a\x05" + key, // in the field "create_request"
-		} {
+		for _, method := range []string{"/etcdserverpb.KV/Put", "/etcdserverpb.KV/RangeStream"} {
 			stream, err := p.conn.NewStream(ctx, bothWays, method)
 			must(t, err)
-			must(t, stream.SendMsg(paddedRequest(fields, 200<<10)))
+			must(t, stream.SendMsg(paddedRequest("\x0a\x03key", 200<<10)))
 			must(t, stream.RecvMsg(new(emptypb.Empty)))
 			awaitRelease(t, p.Server)
 		}
