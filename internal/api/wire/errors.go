@@ -50,8 +50,8 @@ func recognize(reason string, code kv.Code, message string) *kv.Error {
 	// and is sent with reasonOther.
 	if row == nil {
 		row = findRow(func(r *errorRow) bool {
-			rest, ok := strings.CutPrefix(message, r.err.Message)
-			return ok && r.err.Code == code && (rest == "" || strings.HasPrefix(rest, ": "))
+			sameMessage := message == r.err.Message || strings.HasPrefix(message, r.err.Message+": ")
+			return sameMessage && r.err.Code == code
 		})
 	}
 	if row == nil {
