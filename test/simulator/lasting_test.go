@@ -26,13 +26,23 @@ func TestLasting(t *testing.T) {
 	}
 }
 
-// TestLastingDetectsBugs removes one mechanism at a time. Without notices and probes, the members
-// judge each other by their responses.
+// TestLastingDetectsBugs removes one mechanism at a time.
 func TestLastingDetectsBugs(t *testing.T) {
 	need.Long(t)
-	silent := &Bug{Output: func(_ *process, out *core.Output) {
+	isAboutHealth := func(m core.Message) bool {
 		forwardWithoutTerm := append([]byte{4}, make([]byte, 8)...)
-		out.Messages = slices.DeleteFunc(out.Messages, func(m core.Message) bool { return bytes.HasPrefix(m.Payload, forwardWithoutTerm) })
+		return bytes.HasPrefix(m.Payload, forwardWithoutTerm)
+	}
+	silent := &Bug{Output: func(_ *process, out *core.Output) {
+		out.Messages = slices.DeleteFunc(out.Messages, isAboutHealth)
+	}}
+	// Probes that fit into one packet also pass a link that loses large messages.
+	smallProbes := &Bug{Output: func(_ *process, out *core.Output) {
+		for i, m := range out.Messages {
+			if isAboutHealth(m) {
+				out.Messages[i].Payload = m.Payload[:min(len(m.Payload), 1200)]
+			}
+		}
 	}}
 	blind := &Bug{AutopilotView: func(_ *process, v *autopilot.View) {
 		for i := range v.Members {
@@ -40,8 +50,9 @@ func TestLastingDetectsBugs(t *testing.T) {
 		}
 	}}
 	for bug, wanted := range map[*Bug][]string{
-		silent: {"progress:", "truth:", "has changed its leader"},
-		blind:  {"no spare replaces", "clean stops:"},
+		silent:      {"progress:", "has changed its leader"},
+		smallProbes: {"truth:"},
+		blind:       {"no spare replaces", "clean stops:"},
 		{replica: replicaBug{uncheckedRemovals: true}}: {"safe changes:"},
 	} {
 		for seed := uint64(1); seed <= 500 && len(wanted) > 0; seed++ {
